@@ -29,6 +29,14 @@ func (a Activity) BlockedBy(m fsm.Maintenance) bool {
 	return false
 }
 
+// Check returns ErrMaintenance if the maintenance state forbids the activity.
+func (a Activity) Check(m fsm.Maintenance) error {
+	if a.BlockedBy(m) {
+		return ErrMaintenance.Because("the cluster is in maintenance (%s), which forbids this request", m)
+	}
+	return nil
+}
+
 // ErrMaintenance (FY-API-020) means that the cluster's maintenance state forbids the request.
 var ErrMaintenance = &Fault{
 	Status: http.StatusConflict, Code: "FY-API-020", Message: "the cluster is in maintenance",

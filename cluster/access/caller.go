@@ -3,8 +3,10 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"slices"
+	"strings"
 )
 
 // Means is the method by which a caller authenticated.
@@ -57,6 +59,24 @@ func (c Caller) String() string {
 		return c.Name
 	}
 	return string(c.Means) + ":" + c.Name
+}
+
+// Person returns the name in the result of [Caller.String], if that is of a personal token or of a sign-in. It returns
+// any other caller unchanged. The result is for people to read, and does not identify the caller.
+func Person(caller string) string {
+	if means, name, _ := strings.Cut(caller, ":"); Means(means) == ByServiceToken || Means(means) == ByLogin {
+		return cmp.Or(name, caller)
+	}
+	return caller
+}
+
+// People is like Person for a list.
+func People(callers []string) string {
+	names := make([]string, len(callers))
+	for i, caller := range callers {
+		names[i] = Person(caller)
+	}
+	return strings.Join(names, ", ")
 }
 
 type callerKey struct{}

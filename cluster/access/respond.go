@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"reflect"
 	"strconv"
+	"strings"
 	"unicode/utf16"
 	"unicode/utf8"
 
@@ -125,6 +126,12 @@ func reportCause(w http.ResponseWriter, err error) {
 			return
 		}
 	}
+}
+
+// Advise returns an error's message followed by its hint, for a plan that lists what would be refused.
+func Advise(err error) string {
+	_, p := Explain(err)
+	return strings.TrimSuffix(p.Message+"; "+p.Hint, "; ")
 }
 
 // Explain maps an error to its HTTP status and problem. It never redirects, and never reveals the leader's address.

@@ -277,4 +277,6 @@ type Why struct {
 	Active   bool             `json:"active"`
 	Chain    []Link           `json:"chain"`
 	Findings []health.Finding `json:"findings"` // the reasons why a condition is not met
+	// Unknown is true if the answering daemon cannot tell whether the role is active, as when it is cut off.
+	Unknown bool `json:"unknown,omitempty"`
 }

@@ -163,6 +163,12 @@ func TestQuorumHealthDependsOnTheNumberOfHealthyVoters(t *testing.T) {
 		s := Build(fleet(5, 3))
 		require.Equal(t, QuorumStatus{Health: QuorumHealthy, VotersHealthy: 5, VotersTotal: 5, Needed: 3, CanLose: 2, HighlyAvailable: true}, s.Quorum)
 	})
+	t.Run("Drained", func(t *testing.T) {
+		in := fleet(3, 1)
+		in.View.Members[2].State = fsm.Draining
+		q := Build(in).Quorum
+		require.Equal(t, []int{3, 1, 0}, []int{q.VotersHealthy, q.Drained, q.CanLose})
+	})
 	t.Run("Degraded", func(t *testing.T) {
 		missing := fleet(5, 1)
 		missing.Facts.Peers[0].ContactMS = ContactLimit.Milliseconds() + 1

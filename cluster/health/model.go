@@ -102,9 +102,10 @@ type QuorumStatus struct {
 	Health          QuorumHealth `json:"health"`
 	VotersHealthy   int          `json:"voters_healthy"` // -1 when this node cannot tell
 	VotersTotal     int          `json:"voters_configured"`
-	Needed          int          `json:"needed"`   // a majority of the configured voters
-	CanLose         int          `json:"can_lose"` // healthy voters that may still fail; -1 when unknown
-	HighlyAvailable bool         `json:"ha"`       // whether there are enough configured voters to survive losing one
+	Needed          int          `json:"needed"`            // a majority of the configured voters
+	CanLose         int          `json:"can_lose"`          // undrained voters that may still fail; -1 when unknown
+	Drained         int          `json:"drained,omitempty"` // healthy voters that are drained
+	HighlyAvailable bool         `json:"ha"`                // whether there are enough configured voters to survive losing one
 }
 
 // LeaderStatus is the known Raft leader; Node is zero when none is known.

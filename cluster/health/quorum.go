@@ -13,6 +13,7 @@ import (
 // tally counts the voters by what this node knows of them.
 type tally struct {
 	total, healthy, lagging, unreachable, unknown int
+	drained                                       int // the healthy voters that may be stopped at any time
 
 	bad []MemberRow // unreachable or lagging voters
 }
@@ -27,6 +28,9 @@ func count(rows []MemberRow) tally {
 		switch m.Health {
 		case MemberHealthy:
 			t.healthy++
+			if m.State == fsm.Draining || m.State == fsm.Leaving {
+				t.drained++
+			}
 		case MemberLagging:
 			t.lagging++
 			t.bad = append(t.bad, m)
@@ -88,7 +92,7 @@ func quorum(in Input, rows []MemberRow) (QuorumStatus, []string) {
 
 func confirmed(q QuorumStatus, t tally) (QuorumStatus, []string) {
 	q.Health = QuorumHealthy
-	q.CanLose = max(0, t.healthy-q.Needed)
+	q.CanLose, q.Drained = max(0, t.healthy-t.drained-q.Needed), t.drained
 	var why []string
 	for _, m := range t.bad {
 		q.Health = QuorumDegraded

@@ -94,6 +94,8 @@ func (q QuorumStatus) margin() string {
 	switch {
 	case q.CanLose < 0:
 		return "the leader has not reported which voters are up"
+	case q.CanLose == 0 && q.Drained > 0:
+		return "a drained voter may stop at any time, so no other may"
 	case q.CanLose == 0:
 		return "losing one more voter stops the cluster"
 	case q.CanLose == 1:

@@ -53,7 +53,11 @@ func (c *healthCollector) Collect(out chan<- prometheus.Metric) {
 		s.gauge(c.healthy, float64(q.VotersHealthy))
 	}
 	if q.CanLose >= 0 {
-		s.gauge(c.tolerance, float64(q.CanLose))
+		tolerance := q.CanLose
+		if q.Drained > 0 { // A drained voter keeps its vote, so it raises no alert while it runs.
+			tolerance = max(0, q.VotersHealthy-q.Needed)
+		}
+		s.gauge(c.tolerance, float64(tolerance))
 	}
 	s.counter(c.changes, float64(c.observer.LeaderChanges()))
 	for m := fsm.Normal; m <= fsm.FullMaintenance; m++ {

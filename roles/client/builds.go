@@ -93,5 +93,10 @@ func (c *Client) ApproveBuild(ctx context.Context, id string) (source.Build, err
 
 // CancelBuild cancels a build, or declines a build of a fork that waits for approval.
 func (c *Client) CancelBuild(ctx context.Context, id string) (source.Build, error) {
-	return post[source.Build](ctx, c, v1("builds", id, "cancel"), "", noFields{})
+	return c.CancelBuildBecause(ctx, id, "")
+}
+
+// CancelBuildBecause is like CancelBuild, and records a reason.
+func (c *Client) CancelBuildBecause(ctx context.Context, id, reason string) (source.Build, error) {
+	return post[source.Build](ctx, c, v1("builds", id, "cancel"), "", source.CancelRequest{Reason: reason})
 }

@@ -78,6 +78,12 @@ func (c *Client) PlanRollback(ctx context.Context, environment, version string) 
 	return get[service.Plan](ctx, c, below("environments", environment)+"/plan", query("version", version, "rollback", "true"))
 }
 
+// PlanPromotion says whether an environment would take a version from the channel that it follows.
+func (c *Client) PlanPromotion(ctx context.Context, environment, version string, rollback bool) (service.Plan, error) {
+	q := query("version", version, "promotion", "true", "rollback", strconv.FormatBool(rollback))
+	return get[service.Plan](ctx, c, below("environments", environment)+"/plan", q)
+}
+
 // PlanUndo says what undoing an environment's newest migration would do, or all that have followed the version to, if that is not "".
 func (c *Client) PlanUndo(ctx context.Context, environment, to string) (service.UndoPlan, error) {
 	return get[service.UndoPlan](ctx, c, below("environments", environment)+"/undo", query("to", to))

@@ -67,7 +67,7 @@ func TestReleaseCanBePromotedApprovedAndRolledBack(t *testing.T) {
 	require.Equal(t, "1.0", s.s3.Pointer("app/stable").Version)
 	s.awaitHooks("1.0 1.1 1.0")
 
-	require.Regexp(t, `(?s)has 1.0.*3 .* rollback.*2 .*Cancelled.*1 +`+p.ID, s.ok("history app/stable"))
+	require.Regexp(t, `(?s)has 1.0.*3 .* rollback.*2 .*(Withdrawn|Replaced).*1 +`+p.ID, s.ok("history app/stable"))
 	require.Regexp(t, `(?s)1.1 .*more: add --after`, s.ok("list app --limit 1"))
 	require.Regexp(t, `app/stable +1.0 +3 +downloads,bucket,notify`, s.ok("channel list"))
 	require.Regexp(t, `notify +at-least-once`, s.ok("show app 1.0"))
@@ -99,7 +99,7 @@ func TestApproverNamesIgnoreCaseAndRejectionIsFinal(t *testing.T) {
 	s.ok("approve " + p.ID + as("bob"))
 	require.Equal(t, "approval (1 of 2)", s.promotion("approve "+p.ID+as("BOB")).Waiting)
 
-	require.Contains(t, s.ok("reject "+p.ID+" --reason untested"), "rejected: untested")
+	require.Contains(t, s.ok("reject "+p.ID+" --reason untested"), "rejected by loopback: untested")
 	require.Equal(t, "rejected: untested", s.promotion("reject "+p.ID+" --reason again").Reason)
 	s.refused("approve "+p.ID, "FY-REL-010")
 }

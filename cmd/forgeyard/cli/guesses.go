@@ -72,7 +72,8 @@ func explainGuess(ran *cobra.Command, args []string, err error) error {
 	named := slices.IndexFunc(words, func(word string) bool { return service.CheckName(word) == nil })
 	if isGuess && named >= 0 {
 		version := cmp.Or(shell.First(ran.Flags().Args()[min(named+1, ran.Flags().NArg()):]), "VERSION")
-		return shell.Usagef(strings.NewReplacer("ENV", words[named], "VERSION", version).Replace(g.meant), "%s", message)
+		hint := strings.NewReplacer("ENV", words[named], "VERSION", version).Replace(g.meant)
+		return shell.Usagef(hint, "%s", message)
 	}
 	isMisspelt := ran.HasParent() && (len(words) == 0 || len(ran.SuggestionsFor(words[0])) > 0)
 	if !isGuess || !isGroup || isMisspelt {

@@ -40,9 +40,7 @@ func (s *Server) refusal(w http.ResponseWriter, r *http.Request, route access.Ro
 		}
 	}
 	if route.Activity != 0 && s.cfg.Maintenance != nil {
-		if m := s.cfg.Maintenance(); route.Activity.BlockedBy(m) {
-			return access.ErrMaintenance.Because("the cluster is in maintenance (%s), which forbids this request", m)
-		}
+		return route.Activity.Check(s.cfg.Maintenance())
 	}
 	return nil
 }

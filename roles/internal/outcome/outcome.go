@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/internal/promoter"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -20,7 +22,10 @@ const switchTime = 2 * time.Minute
 // FactsSQL returns an SQL expression whose JSON value decodes into a [Facts]. Its arguments are SQL expressions.
 func FactsSQL(environment, version string) string {
 	arguments := "(" + environment + ", " + version + ")"
-	return "(forge.version_facts" + arguments + " || jsonb_build_object('undone', forge.is_undone" + arguments + "))"
+	return `(SELECT facts || jsonb_build_object('undone', forge.is_undone` + arguments + `, 'next_promoter', (
+	  SELECT ` + promoter.SQL + ` FROM forge.rollouts r
+	   WHERE (r.environment, r.number) = (facts->>'environment', (facts->'next'->>'number')::bigint) LIMIT 1))
+	  FROM forge.version_facts` + arguments + ` facts)`
 }
 
 // Facts is what the database knows about one version in one environment.
@@ -43,6 +48,8 @@ type Facts struct {
 	WasRolledBack bool `json:"was_rolled_back"`
 	// Undone is explained in service.Outcome. Only [FactsSQL] reads it.
 	Undone bool `json:"undone"`
+	// NextPromoter is whose promotion Next has followed, if any. Only [FactsSQL] reads it.
+	NextPromoter string `json:"next_promoter"`
 }
 
 // Rollout summarizes one rollout of a release to an environment.
@@ -132,7 +139,8 @@ func (f Facts) Outcome() Result {
 	case f.Undone: // Later versions may have come between it and the undo.
 		o.Fate, o.Reason = service.FateRolledBack, "its migration was undone"
 	case f.Next.Action == service.Rollback, f.Next.Older: // Deploying an older release counts as a rollback.
-		o.Fate, o.Reason = service.FateRolledBack, cmp.Or(f.Next.Reason, "by "+f.Next.RequestedBy)
+		by := access.Person(cmp.Or(f.NextPromoter, f.Next.RequestedBy))
+		o.Fate, o.Reason = service.FateRolledBack, cmp.Or(f.Next.Reason, "by "+by)
 	default:
 		f.judgeReplaced(&o)
 	}

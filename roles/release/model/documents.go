@@ -136,6 +136,9 @@ type Promotion struct {
 	CancelledBy     string        `json:"cancelled_by,omitempty"`
 	FinishedAt      *time.Time    `json:"finished_at,omitempty"`
 	Publications    []Publication `json:"publications"`
+	// Cancellation is set in the state Cancelled, and ReplacedBy if it is Replaced.
+	Cancellation Cancellation `json:"cancellation,omitempty"`
+	ReplacedBy   *Successor   `json:"replaced_by,omitempty"`
 	// Outcomes holds the version's outcome in each environment of the project. It is omitted from lists of promotions.
 	Outcomes []service.Outcome `json:"outcomes,omitempty"`
 	// Gate explains why the channel's gate is not open yet.

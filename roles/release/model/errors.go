@@ -27,3 +27,16 @@ var (
 	ErrNeeded  = &access.Fault{Status: http.StatusConflict, Code: "FY-REL-014", Message: "a channel still needs this release"}
 	ErrDeleted = &access.Fault{Status: http.StatusConflict, Code: "FY-REL-015", Message: "this version was deleted and cannot be used again"}
 )
+
+// Refuse returns the error for a request that the promotion's state rules out, such as to be "approved".
+func (p Promotion) Refuse(toBe string) *access.Fault {
+	return ErrState.Because("promotion %s is %s and cannot be %s", p.ID, p.Status(), toBe).
+		Hinted("see: forgeyard release show %s", p.ID)
+}
+
+// RefuseRollback returns the error for a channel without a release to which it could be rolled back.
+func (c Channel) RefuseRollback() error {
+	name := c.Project + "/" + c.Name
+	return ErrState.Because("channel %s has no earlier release to roll back to, or only those that have failed", name).
+		Hinted("see: forgeyard release history %s", name)
+}

@@ -3,8 +3,11 @@
 package model
 
 import (
+	"cmp"
 	"slices"
 	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
 // Meta holds the fields with which every top-level JSON document begins.
@@ -169,6 +172,8 @@ type Rollout struct {
 	AbortedBy   string       `json:"aborted_by,omitempty"`
 	FinishedAt  *time.Time   `json:"finished_at,omitempty"`
 	Undone      bool         `json:"undone,omitempty"` // whether a rollback has undone this rollout, or is about to
+	// PromotedBy is the person whose promotion or rollback of a channel the environment has followed with this rollout.
+	PromotedBy string `json:"promoted_by,omitempty"`
 	// Commit is the hash of the Git commit that the release was built from, if that is known.
 	Commit string `json:"commit,omitempty"`
 	// SkippedSecrets lists the secrets for which a rollback did not use the newest value, because that value made a
@@ -350,6 +355,10 @@ type Environment struct {
 	PasswordMissing bool `json:"password_missing,omitempty"`
 	// Undoing is the version to which an unfinished undo returns.
 	Undoing string `json:"undoing,omitempty"`
+	// Blocked says why the environment accepts no rollout but a stop, as during an undo. Lists omit it.
+	Blocked string `json:"blocked,omitempty"`
+	// StaysClosed says why the environment's maintenance cannot end now. Lists omit it.
+	StaysClosed string `json:"stays_closed,omitempty"`
 	// AwaitsData is true while the environment takes no writes, or is stopped, because an undo or a restore replaces
 	// data that it uses. It opens again by itself.
 	AwaitsData bool `json:"awaits_data,omitempty"`
@@ -411,6 +420,9 @@ type Plan struct {
 	// Undo is set for a rollback if the data has a migration that followed Version, which the rollback does not take back.
 	Undo *UndoPlan `json:"undo,omitempty"`
 }
+
+// Requester names who has asked for the rollout, directly or through a channel.
+func (r Rollout) Requester() string { return access.Person(cmp.Or(r.PromotedBy, r.RequestedBy)) }
 
 // Logs holds the last lines of an environment's output.
 type Logs struct {

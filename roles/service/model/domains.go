@@ -246,3 +246,12 @@ func (s Service) WritesTo(folder string) bool {
 func (s Service) Publishes(folder string) bool {
 	return !s.HasProcess() || slices.ContainsFunc(s.Mounts(), func(m Mount) bool { return overlap(m.Folder, path.Clean(folder)) })
 }
+
+// CheckHasVisitors returns an error if the environment has no site that maintenance could close.
+func (s Settings) CheckHasVisitors() error {
+	if s.Public() {
+		return nil
+	}
+	return ErrState.Because("%s sets neither `domains` nor `listen`, so it has no visitors", s.Name).
+		Hinted("to stop its processes: forgeyard env stop %s", s.Name)
+}

@@ -211,4 +211,13 @@ type Explanation struct {
 	Message    string `json:"message"`
 	Hint       string `json:"hint,omitempty"`
 	Build      *Build `json:"build,omitempty"`
+	// Promotion is the id of the promotion that keeps the build from promoting its own release.
+	Promotion string `json:"promotion,omitempty"`
+	// Unknown is true if the fleet has not seen the ref at any commit, so that it cannot be built.
+	Unknown bool `json:"unknown,omitempty"`
+}
+
+// CancelRequest is the optional body of POST /v1/builds/{id}/cancel.
+type CancelRequest struct {
+	Reason string `json:"reason,omitempty"` // at most 500 bytes
 }

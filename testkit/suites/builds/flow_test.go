@@ -4,6 +4,7 @@ package builds
 
 import (
 	"fmt"
+	"io"
 	"net/http"
 	"testing"
 	"time"
@@ -103,7 +104,10 @@ func TestPromotionNeverReplacesANewerCommitWithAnOlderOne(t *testing.T) {
 		w.via.Call(http.MethodPost, "/v1/channels/shop/staging", release.ChannelRequest{Approvals: new(1)}, nil)
 		first := w.reaches(w.push(trunk, nil), model.Succeeded).Releases[0].Promotion
 		second := w.reaches(w.push(trunk, nil), model.Succeeded).Releases[0].Promotion
-		require.Equal(t, 1, w.count(`SELECT count(*) FROM forge.promotions WHERE id = $1 AND state = 'Cancelled'`, first))
+		var replaced release.Promotion
+		w.via.Call(http.MethodGet, "/v1/promotions/"+first, nil, &replaced)
+		require.Equal(t, release.Replaced, replaced.Cancellation)
+		require.Equal(t, second, replaced.ReplacedBy.ID)
 		w.via.Call(http.MethodPost, "/v1/promotions/"+second+"/cancel", nil, nil)
 
 		var byHand release.Promotion
@@ -113,6 +117,14 @@ func TestPromotionNeverReplacesANewerCommitWithAnOlderOne(t *testing.T) {
 		w.Await("it waits for the channel", func() bool {
 			return w.why("main").Message == "another promotion of the channel shop/staging is in flight"
 		})
+		why := w.why("main")
+		require.Equal(t, byHand.ID, why.Promotion)
+		resp, err := w.via.Client().Get("http://localhost/console/builds/" + why.Build.ID)
+		require.NoError(t, err)
+		defer resp.Body.Close()
+		page, err := io.ReadAll(resp.Body)
+		require.NoError(t, err)
+		require.Regexp(t, why.Message+`<br><a href="/console/promotions/`+byHand.ID, string(page))
 		w.via.Call(http.MethodPost, "/v1/promotions/"+byHand.ID+"/cancel", nil, nil)
 		require.NotEmpty(t, w.reaches(waits, model.Succeeded).Releases[0].Promotion)
 	})

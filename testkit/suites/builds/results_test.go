@@ -275,7 +275,7 @@ func TestRollbackOnStagingBlocksPromotionToProduction(t *testing.T) {
 		s.promotionOf(second, release.Failed, "shop/staging has rolled")
 		s.shows(second, onStaging, model.StatusFailure)
 
-		t.Log("the channel goes back to a version that cannot be deployed")
+		t.Log("the channel goes back past a version that cannot be deployed")
 		s.promotionOf(s.ship(badMigration), release.Failed, "shop/staging has reverted")
 		third := s.ship(healthy)
 		s.promotionOf(third, release.Pending, "approval (0 of 1)")

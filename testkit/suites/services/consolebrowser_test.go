@@ -82,7 +82,8 @@ func TestBrowserShowsAUsedPostgresAndUndoesAMigrationOfIt(t *testing.T) {
 		b.open(m.Nodes()[0].Endpoint() + "/console/environments/" + migrating + "?tab=data")
 		b.shows(".store", "Its database "+production)
 		b.shows(".store .log", "safe up to")
-		b.shows(".store .spans", "forgeyard env restore "+production+" --at")
+		b.click(".past summary")
+		b.when(".past .command", `/--at \S+Z --from /.test(e.innerText)`)
 		b.look("data-continuous")
 		b.checkAccessibility()
 
@@ -96,6 +97,9 @@ func TestBrowserShowsAUsedPostgresAndUndoesAMigrationOfIt(t *testing.T) {
 		b.click("#tab-history")
 		b.shows("#history", "undo of 2, 3")
 		b.look("history-used")
+		b.click("#tab-data")
+		b.shows(".discarded .command", "--from "+production)
+		b.look("data-undone")
 
 		b.click("#tab-overview")
 		b.shows("#version-2", "migration undone")

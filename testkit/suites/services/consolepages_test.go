@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
@@ -81,6 +82,15 @@ func TestConsoleUndoesAMigration(t *testing.T) {
 		require.Contains(t, progress, "Prepare the old version")
 		s.Await("the undo fetches the snapshot", held.reached.Load)
 		require.Contains(t, w.browse(shopPage, nil), "is in progress: the site is read-only")
+		for _, page := range []consoleForm{
+			w.press("deploy", "environment", storefront, "version", working),
+			w.press("rollback", "environment", storefront), w.press("restart", "environment", storefront),
+		} {
+			page.requireRefusal("is taking " + storefront + " back")
+		}
+		s.admin.exits(1, "is taking "+storefront+" back", "env", "plan", storefront, working)
+		require.Contains(t, textOf(w.press("stop").page), "keep running without it: "+storefront)
+		s.admin.exits(cli.ExitRefused, "keep running without it: "+storefront, "env", "stop", production)
 		id := regexp.MustCompile(`name="undo" value="(\w+)"`).FindStringSubmatch(progress)[1]
 		w.press("cancel-undo", "environment", storefront, "undo", id).confirm()
 		close(held.resume)
@@ -98,7 +108,9 @@ func TestConsoleUndoesAMigration(t *testing.T) {
 		require.Equal(t, 2, strings.Count(history, "undo of "+bad))
 		require.Regexp(t, `(?s)Discarded the writes to `+production+`.*`+done.Discarded[0].Snapshot, history)
 		require.NotRegexp(t, `>(stop|rollback|restart|restore) `, history)
-		require.Contains(t, w.browse(shopPage+"?tab=data", nil), "an undo or a restore has discarded")
+		data := textOf(w.browse(shopPage+"?tab=data", nil))
+		require.Contains(t, data, done.Discarded[0].Snapshot+" --from "+production)
+		require.Regexp(t, `--from `+production+`.*discards every later write.* restore `+production, data)
 	})
 }
 
@@ -125,6 +137,13 @@ func TestConsoleUndoesTheMigrationThatWasChosen(t *testing.T) {
 		s.requireBackAt(working, bad)
 		require.Empty(t, s.damage(storefront))
 		require.NotContains(t, plan(), `action="/console/act/undo"`)
+
+		t.Log("only a migration that can be undone has a button")
+		data := w.browse(shopPage+"?tab=data", nil)
+		require.Equal(t, 2, strings.Count(data, ">undone</span>"))
+		buttons := regexp.MustCompile(`href="([^"]+)">Undo…`).FindAllStringSubmatch(data, -1)
+		require.Len(t, buttons, 1)
+		require.Contains(t, w.browse(html.UnescapeString(buttons[0][1]), nil), "Undo the migration of "+working+"?")
 	})
 }
 

@@ -3,12 +3,9 @@
 package services
 
 import (
-	"context"
 	"fmt"
 	"html"
-	"io"
 	"net/http"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -20,16 +17,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/fsm"
 	apiclient "github.com/forgeyard/forgeyard/roles/client"
 	release "github.com/forgeyard/forgeyard/roles/release/model"
-	"github.com/forgeyard/forgeyard/roles/runner"
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	source "github.com/forgeyard/forgeyard/roles/source/model"
-	"github.com/forgeyard/forgeyard/testkit/internal/pushes"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
@@ -42,62 +36,9 @@ type actionCase struct {
 	typed   []string        // what is typed and ticked on the confirmation
 	plan    func() []string // what the command line says beforehand, if it has a plan
 	shows   string          // a pattern for the page of the result
-}
-
-// office is a fleet with a shop, a channel, a repository and an agent.
-type office struct {
-	*shop
-	api      *apiclient.Client // acts as another person than the console's visitor
-	operator browser
-	lacking  map[access.Permission]browser
-
-	resume func() // lets the coordinator continue
-}
-
-const shopRepository = "acme/shop"
-
-// inOffice runs a test on a fleet of three daemons that also builds.
-func inOffice(t *testing.T, test func(*testing.T, *office)) {
-	forge := t.TempDir()
-	pushes.NewRepo(t, filepath.Join(forge, shopRepository+".git")).
-		Commit("refs/heads/main", "", pushes.Files{".forgeyard.yaml": "jobs: {test: {argv: [wait]}}"})
-	configure := func(cfg *config.Config) {
-		cfg.Roles = append(cfg.Roles, fsm.SourceCoordinator)
-		cfg.Source.Forges = []config.Forge{{Kind: config.GitForge, Name: "work", URL: forge, Poll: time.Hour}}
-	}
-	inWorldWith(t, 3, configure, func(t *testing.T, w *world) {
-		o := &office{shop: w.newShop(), lacking: map[access.Permission]browser{}}
-		var err error
-		o.api, err = apiclient.NewWithTransport([]string{"http://localhost"}, w.via.Client().Transport)
-		require.NoError(t, err)
-		w.StartAgent("agent", 4, runner.ExecutorFunc(func(ctx context.Context, _ runner.Task, _ io.Writer) runner.Exit {
-			<-ctx.Done()
-			return runner.Exit{}
-		}))
-		o.admin.exits(0, "", "repo", "add", "work", shopRepository, "--release", "main=shop/stable")
-		o.operator = o.visitor("operator", "")
-		test(t, o)
-	})
-}
-
-// visitor returns a browser with a token that has every permission of daily work, except one.
-func (o *office) visitor(name string, without access.Permission) browser {
-	var all []string
-	for _, p := range access.Permissions() {
-		if p != without && p != access.ClusterRecover {
-			all = append(all, string(p))
-		}
-	}
-	return browser{o.world, o.via, o.withToken(name, "--permission", strings.Join(all, ",")).token}
-}
-
-// answerOf returns a function that returns the answer of a call which has to succeed.
-func answerOf[T any](doc T, err error) func(*office) T {
-	return func(o *office) T {
-		o.t.Helper()
-		require.NoError(o.t, err)
-		return doc
-	}
+	// spent is a pattern for the refusal that replaces the button once the action has had its effect. It is empty if
+	// the action can be repeated.
+	spent string
 }
 
 // acts counts the requests with which the operator has changed something.
@@ -138,6 +79,19 @@ func (o *office) check(c actionCase) {
 		require.NotContains(t, page, `name="confirmed"`, c.action)
 	}
 
+	// If cluster maintenance leaves the button, it stays on while the action is confirmed.
+	endMaintenance := func() {}
+	if c.action != "maintenance" {
+		o.maintain(fsm.ReadOnly)
+		endMaintenance = func() { o.maintain(fsm.Normal) }
+		if paused := o.operator.open(c.action, fields...); !strings.Contains(paused.page, `name="confirmed"`) {
+			paused.requireRefusal("in maintenance .ReadOnly., which forbids")
+			require.Contains(t, form.confirm(c.typed...).page, access.ErrMaintenance.Code, c.action)
+			endMaintenance()
+			endMaintenance = func() {}
+		}
+	}
+
 	before := o.acts()
 	var taps [2]consoleForm
 	var tapping sync.WaitGroup
@@ -149,6 +103,7 @@ func (o *office) check(c actionCase) {
 		})
 	}
 	tapping.Wait()
+	endMaintenance()
 	results := []consoleForm{taps[0], taps[1], form.confirm(c.typed...)}
 	require.Equal(t, before+1, o.acts(), "%s: %s", c.action, textOf(taps[0].page))
 	require.Contains(t, o.operator.browse(form.address, nil), "You have confirmed this already", "after Back")
@@ -168,6 +123,13 @@ func (o *office) check(c actionCase) {
 		return regexp.MustCompile(c.shows).MatchString(shown)
 	})
 	require.Regexp(t, c.shows, shown, c.action)
+	if c.spent != "" {
+		within(30*time.Second, func() bool {
+			form = o.operator.open(c.action, fields...)
+			return regexp.MustCompile(c.spent).MatchString(textOf(form.page))
+		})
+		form.requireRefusal(c.spent)
+	}
 }
 
 var htmlTag = regexp.MustCompile(`<[^>]*>`)
@@ -230,10 +192,12 @@ func (o *office) rolloutCases() []actionCase {
 		{action: "restart", needs: access.EnvDeploy, prepare: o.settled(), shows: "restart sound2 ?live"},
 		{
 			action: "run-task", needs: access.EnvDeploy,
+			spent:   "has not finished yet",
 			prepare: o.settled("task", "invoices"), shows: "Task invoices ?running",
 		},
 		{
 			action: "cancel-task", needs: access.EnvDeploy,
+			spent:   "not running any more",
 			prepare: o.settled("task", "invoices"), shows: "Task invoices ?cancelled",
 		},
 		{
@@ -250,12 +214,17 @@ func (o *office) rolloutCases() []actionCase {
 		},
 		{
 			action: "remove-secret", needs: access.SecretManage,
+			spent:   "has no secret KEY",
 			prepare: fixed("scope", storefront, "name", "KEY"), shows: "KEY is deleted",
 		},
 		{action: "begin-maintenance", needs: access.EnvDeploy, prepare: onShop, shows: "is in site maintenance"},
-		{action: "end-maintenance", needs: access.EnvDeploy, prepare: onShop, shows: "^" + storefront + " ?live"},
+		{
+			action: "end-maintenance", needs: access.EnvDeploy, prepare: onShop, shows: "^" + storefront + " ?live",
+			spent: "is not in maintenance",
+		},
 		{
 			action: "abort", needs: access.EnvDeploy, shows: "reverted",
+			spent: "The rollout has ended",
 			prepare: func() []string {
 				version := o.release("volumes: {uploads: uploads}\nrun: [serve]\nhealth: {steady: 5m}")
 				in := model.RolloutRequest{Version: version}
@@ -290,6 +259,7 @@ func (o *office) rolloutCases() []actionCase {
 		},
 		{
 			action: "stop", needs: access.EnvDeploy, shows: "stopped",
+			spent:   "runs nothing",
 			prepare: func() []string { o.resume(); return o.settled()() },
 		},
 	}
@@ -308,25 +278,34 @@ func (o *office) releaseCases() []actionCase {
 	first, second := o.push(good), o.release(good)
 	o.via.Call(http.MethodPost, "/v1/channels/shop/stable", release.ChannelRequest{Approvals: new(1)}, nil)
 	stable := []string{"project", "shop", "channel", "stable"}
+	o.maintain(fsm.NoReleasePromotion)
+	o.operator.open("promote", append(stable, "version", second)...).requireRefusal("NoReleasePromotion., which")
+	o.maintain(fsm.Normal)
+	o.operator.open("promote", append(stable, "version", "typo")...).requireRefusal("no release shop typo")
 	return []actionCase{
 		{
 			action: "promote", needs: access.ReleasePromote, prepare: fixed(append(stable, "version", second)...),
+			spent: "has a promotion that has not finished",
 			shows: "Pending ?Withdraw… promote.*You have requested it",
 		},
 		{
-			action: "withdraw", needs: access.ReleasePromote, shows: "Cancelled",
+			action: "withdraw", needs: access.ReleasePromote, shows: "Withdrawn.*withdrawn by operator",
+			spent:   "is Withdrawn and cannot be",
 			prepare: func() []string { return []string{"promotion", channel().InFlight} },
 		},
 		{
 			action: "reject", needs: access.ReleaseApprove, prepare: func() []string { return promote(second) },
-			typed: []string{"reason", "not today"}, shows: "rejected: not today",
+			spent: "is Rejected and cannot be",
+			typed: []string{"reason", "not today"}, shows: "rejected by operator: not today",
 		},
 		{
 			action: "approve", needs: access.ReleaseApprove,
+			spent:   "is Published and cannot be",
 			prepare: func() []string { return promote(second) }, shows: "Published",
 		},
 		{
 			action: "rollback-channel", needs: access.ReleasePromote,
+			spent:   "has a promotion that has not finished",
 			prepare: fixed(stable...), shows: first + " to the channel stable",
 		},
 	}
@@ -370,7 +349,15 @@ func (o *office) buildCases() []actionCase {
 		},
 		{
 			action: "cancel-build", needs: access.BuildCancel,
-			prepare: newestBuild(source.Running), shows: `#\d ?cancelled`,
+			spent: "has finished already",
+			typed: []string{"reason", "wrong commit"}, shows: `#\d ?cancelled.* cancelled by operator: wrong commit`,
+			prepare: func() []string {
+				fields := newestBuild(source.Running)()
+				o.operator.open("rerun-build", fields...).requireRefusal("only a finished build")
+				o.operator.open("start-build", "repository", shopRepository, "ref", "mian").
+					requireRefusal("has not seen")
+				return fields
+			},
 		},
 		{
 			action: "rerun-build", needs: access.BuildStart,
@@ -378,6 +365,7 @@ func (o *office) buildCases() []actionCase {
 		},
 		{
 			action: "approve-build", needs: access.BuildApprove, shows: "#99",
+			spent: "only while it is waiting",
 			prepare: func() []string {
 				// Without a pool, the coordinator declines the build as soon as it sees it.
 				o.admin.exits(0, "", "repo", "set", shopRepository, "--fork-pool", "forks")
@@ -391,7 +379,8 @@ func (o *office) buildCases() []actionCase {
 		},
 		{
 			action: "cancel-run", needs: access.RunCancel, typed: []string{"reason", "wrong branch"},
-			shows: `cancelled by \S*operator: wrong branch`,
+			spent: "The run has ended",
+			shows: `cancelled by operator: wrong branch`,
 			prepare: func() []string {
 				o.admin.exits(0, "", "build", "cancel", shopRepository+"#99") // The fork's pool has no agent.
 				run = o.submit(runs.RunSpec{Name: "tests", Jobs: waitingJob()})
@@ -407,14 +396,22 @@ func (o *office) buildCases() []actionCase {
 			prepare: func() []string {
 				o.Await("the run is over", func() bool { return answerOf(o.api.Run(ctx, run))(o).Counts.Open() == 0 })
 				require.NotContains(o.t, o.browse("/console/runs/"+run, nil), "by a client")
+				require.Contains(o.t, o.browse("/console/runs?name=TESTS", nil), run)
 				require.Regexp(o.t, `operator ?run.cancel.*wrong branch`, textOf(o.browse("/console/audit", nil)))
 				return []string{"run", run}
 			},
 		},
-		{action: "drain-agent", needs: access.ClusterManage, prepare: agent, shows: "Undrain"},
-		{action: "undrain-agent", needs: access.ClusterManage, prepare: agent, shows: "Drain"},
+		{
+			action: "drain-agent", needs: access.ClusterManage, prepare: agent, shows: "Undrain",
+			spent: "done already",
+		},
+		{
+			action: "undrain-agent", needs: access.ClusterManage, prepare: agent, shows: "Drain",
+			spent: "done already",
+		},
 		{
 			action: "release-agent", needs: access.ClusterManage, shows: "Agent agent ?(ready|busy)",
+			spent: "done already",
 			prepare: func() []string {
 				o.admin.exits(0, "", "agents", "quarantine", "agent", "--reason", "its disk is full")
 				return agent()
@@ -434,17 +431,29 @@ func (o *office) clusterCases() []actionCase {
 		return follower
 	}
 	return []actionCase{
-		{action: "drain", needs: access.ClusterManage, prepare: pickFollower, shows: "draining"},
+		{
+			action: "drain", needs: access.ClusterManage, prepare: pickFollower, shows: "draining",
+			spent: "is drained already",
+		},
 		{
 			action: "undrain", needs: access.ClusterManage,
-			prepare: func() []string { return follower }, shows: "^Members",
+			spent: "is active already",
+			shows: "^Members",
+			prepare: func() []string {
+				require.Regexp(o.t, "Can stop now ?no", textOf(o.browse("/console/members", nil)))
+				require.Contains(o.t, textOf(o.browse("/console/fleet", nil)), "so no other may")
+				return follower
+			},
 		},
-		{action: "transfer-leader", needs: access.ClusterManage, prepare: pickFollower, shows: "elected in term"},
+		{
+			action: "transfer-leader", needs: access.ClusterManage, prepare: pickFollower, shows: "elected in term",
+			spent: "leads already",
+		},
 		{
 			action: "maintenance", needs: access.ClusterMaintenance,
 			prepare: fixed("state", "NoScheduling", "reason", "new disks", "for", "1h"),
 			plan:    fixed(health.MaintenanceEffect(fsm.NoScheduling)),
-			shows:   `History.*NoScheduling ?new disks \(by \S*operator\)`,
+			shows:   `History.*NoScheduling ?new disks \(by operator\)`,
 		},
 	}
 }

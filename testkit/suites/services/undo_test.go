@@ -93,7 +93,14 @@ func TestUndoneVersionDoesNotReturnByARollbackOfItsChannel(t *testing.T) {
 		bad := promote(harmful)
 		s.admin.exits(0, undone+bad, undo()...)
 		fix := promote(sound)
-		w.via.Call(http.MethodPost, channel+"/rollback", struct{}{}, nil)
+		require.Contains(t, w.refusal(channel+"/rollback", struct{}{}), "only those that have failed")
+
+		t.Log("the channel was rolled back while the environment did not follow it")
+		other := settings
+		other.Follow = "shop/other"
+		w.via.Call(http.MethodPost, "/v1/environments", other, nil)
+		s.admin.exits(0, "Published", "release", "rollback", "shop/stable", "--wait")
+		w.via.Call(http.MethodPost, "/v1/environments", settings, nil)
 		w.Await("the rollback is handled", func() bool {
 			e := s.status()
 			return e.Live.Version != fix || e.Latest != nil && e.Latest.Version == bad && e.Latest.State.Final()

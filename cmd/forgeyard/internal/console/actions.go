@@ -51,6 +51,18 @@ func actions() map[string]action {
 	return all
 }
 
+// activityOf returns the kind of work of an action's request, by which cluster maintenance refuses it.
+func activityOf(action string) access.Activity {
+	switch action {
+	case "promote", "rollback-channel":
+		return access.Promotion
+	case "drain", "undrain", "transfer-leader", "maintenance", "drain-agent", "undrain-agent", "release-agent",
+		"abort", "cancel-task", "cancel-run", "cancel-build":
+		return 0
+	}
+	return access.Write // Each state that forbids a deployment forbids this too.
+}
+
 // actionPage is the data of the page of an action. At most one of Question, Result and Retry is set.
 type actionPage struct {
 	Question *question
@@ -102,6 +114,7 @@ func (v *visit) ask(a action, q *question) error {
 	defer cancel()
 	v.request = whole.WithContext(ctx)
 	defer func() { v.request = whole }()
+	defer q.refuseInMaintenance(v)
 	return a.ask(v, q)
 }
 

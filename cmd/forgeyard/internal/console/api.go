@@ -41,6 +41,9 @@ func statusOf(err error) int {
 	return status
 }
 
+// isMissing reports whether err says that something does not exist.
+func isMissing(err error) bool { return err != nil && statusOf(err) == http.StatusNotFound }
+
 // note records an error to show on the page. Each cause is recorded only once.
 func (v *visit) note(err error) {
 	problem := problemOf(err)

@@ -94,6 +94,19 @@ type buildPage struct {
 	Deliveries []delivery
 }
 
+// NeedsExplaining reports whether the explanation says more than the build's state and its jobs do.
+func (p buildPage) NeedsExplaining() bool {
+	switch b := p.Why.Build; b.State {
+	case model.Succeeded:
+		return false
+	case model.Failed:
+		return len(p.Run.Failed) == 0
+	case model.Releasing:
+		return b.Reason != "" || p.Why.Cause != model.CauseInProgress
+	}
+	return p.Why.Cause != model.CauseInProgress
+}
+
 // build loads the data for a build's page, to which commit statuses link. The page shows the build,
 // its run, and how far its releases have been rolled out.
 func (v *visit) build() any {

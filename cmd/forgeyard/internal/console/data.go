@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -22,6 +23,10 @@ type dataStore struct {
 	Database  bool
 	Snapshots []snapshotRow
 	Older     int // the number of snapshots that are not listed
+
+	Copy      string // the environment into which its past can be restored
+	HasCopy   bool   // whether Copy exists
+	Discarded []model.Snapshot
 }
 
 type snapshotRow struct {
@@ -69,7 +74,8 @@ func (p *environmentPage) loadData(v *visit) {
 	if len(p.BackupsFirst) > 0 {
 		p.loadMigrations(v)
 	}
-	migrations := v.migrationSnapshots(p.Stores)
+	all := readAllowed(v, api.Environments).Environments
+	migrations, discarded := v.migrationSnapshots(p.Stores, all)
 	for i := range p.Stores {
 		s := &p.Stores[i]
 		if s.Database = v.isDatabase(s.Environment); s.Hidden || s.Data.Backup == nil {
@@ -87,21 +93,29 @@ func (p *environmentPage) loadData(v *visit) {
 			}
 			s.Snapshots = append(s.Snapshots, snapshotRow{Snapshot: snapshot, Reason: reason})
 		}
+		s.findCopy(all)
+		s.listDiscarded(discarded, v.console.cfg.Now())
 	}
 }
 
 // migrationSnapshots names the version whose migration has followed a snapshot of one of the stores. The key is the
-// store's name, a space, and the snapshot's id.
-func (v *visit) migrationSnapshots(stores []dataStore) map[string]string {
+// store's name, a space, and the snapshot's id. It also returns what the undos of those migrations have discarded.
+func (v *visit) migrationSnapshots(
+	stores []dataStore, all []model.Environment,
+) (versions map[string]string, discarded []model.Discarded) {
 	isShown := func(name string) bool {
 		return slices.ContainsFunc(stores, func(s dataStore) bool { return s.Name == name })
 	}
-	versions := map[string]string{}
-	for _, e := range readAllowed(v, v.console.api.Environments).Environments {
+	versions = map[string]string{}
+	for _, e := range all {
 		if !slices.ContainsFunc(e.BackupsFirst, isShown) {
 			continue
 		}
-		for _, r := range v.rollouts(e.Name, client.Page{Limit: backupsRead}).Rollouts {
+		rollouts := v.rollouts(e.Name, client.Page{Limit: backupsRead}).Rollouts
+		for _, plan := range v.undosAmong(e.Name, rollouts) {
+			discarded = append(discarded, plan.Discarded...)
+		}
+		for _, r := range rollouts {
 			for _, b := range r.Backups {
 				if r.Action == model.Deploy {
 					versions[b.Environment+" "+b.Snapshot] = v.versionName(e.Name, b.Version).String()
@@ -109,7 +123,7 @@ func (v *visit) migrationSnapshots(stores []dataStore) map[string]string {
 			}
 		}
 	}
-	return versions
+	return versions, discarded
 }
 
 // snapshotReason says why a snapshot was taken, or returns "" if that is no longer recorded. migration names the
@@ -128,7 +142,7 @@ func snapshotReason(s model.Snapshot, migration string, backups []model.Command)
 			continue
 		}
 		if distance := max(0, c.StartedAt.Sub(s.Time), s.Time.Sub(*c.FinishedAt)); distance < nearest {
-			reason, nearest = "requested by "+c.RequestedBy, distance
+			reason, nearest = "requested by "+access.Person(c.RequestedBy), distance
 			if c.DueAt != nil {
 				reason = "scheduled"
 			}

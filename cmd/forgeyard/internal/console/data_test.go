@@ -4,6 +4,7 @@ package console
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/versionname"
+	"github.com/forgeyard/forgeyard/fsm"
 	release "github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -181,4 +183,55 @@ func TestFooterOfOneServerSpeaksOfNoQuorum(t *testing.T) {
 		page := rendered(t, "members", "layout", view{Status: status})
 		require.Equal(t, speaks, strings.Contains(page, "A quorum last confirmed"))
 	}
+}
+
+func TestDataListsADiscardedMomentAndOffersTheCopyFirst(t *testing.T) {
+	now := time.Date(2027, 1, 5, 14, 39, 20, 0, time.UTC)
+	discarded := func(age time.Duration) model.Discarded {
+		return model.Discarded{Environment: "db/live", Snapshot: model.Moment{Time: now.Add(-age)}.ID()}
+	}
+	log := &model.LogStatus{Spans: []model.Span{{From: now.Add(-time.Hour), To: now}}}
+	s := dataStore{Environment: model.Environment{Name: "db/live", Settings: model.Settings{Name: "db/live"}}}
+	s.Data = &model.Data{Backup: &model.BackupStatus{Log: log}, Discarded: new(discarded(time.Minute))}
+	s.listDiscarded([]model.Discarded{discarded(time.Minute), discarded(time.Hour), discarded(2 * discardedKept)}, now)
+	require.Len(t, s.Discarded, 2)
+
+	s.findCopy([]model.Environment{{Name: "db/staging"}})
+	require.NotEqual(t, "db/staging", s.Copy, "its data is no copy")
+	s.findCopy([]model.Environment{{Name: "db/trial", Settings: model.Settings{CopyOf: "db/live"}}})
+	page := rendered(t, "environment", "dataTab", view{Data: environmentPage{Stores: []dataStore{s}}})
+	require.Equal(t, []string{
+		"forgeyard env restore db/trial --at 2027-01-05T14:30:00Z --from db/live",
+		"forgeyard env restore db/live --at 2027-01-05T14:30:00Z",
+		"forgeyard env restore db/trial 20270105T143820Z --from db/live",
+		"forgeyard env restore db/trial 20270105T133920Z --from db/live",
+	}, regexp.MustCompile(`forgeyard env restore[^<]*`).FindAllString(page, -1))
+}
+
+func TestTapOnTheChartLeadsToTheWorstMinuteNearby(t *testing.T) {
+	hour := model.Traffic{Until: time.Date(2027, 1, 5, 15, 0, 0, 0, time.UTC)}
+	for minute, errors := range map[int]int64{51: 0, 52: 1, 53: 0, 57: 0} {
+		start := time.Date(2027, 1, 5, 14, minute, 0, 0, time.UTC)
+		hour.Minutes = append(hour.Minutes, model.TrafficMinute{Start: start, Requests: 9, Errors: errors})
+	}
+	targets := newTrafficChart(&hour, nil, nil).Targets
+	require.Len(t, targets, 2)
+	require.Equal(t, "2027-01-05T14:52:00Z", targets[0].Start)
+}
+
+func TestRoleOfACutOffDaemonIsUnknown(t *testing.T) {
+	status := health.ClusterStatus{RoleRows: []health.RoleRow{{Role: fsm.SchedulerLeader, Active: health.NotKnown}}}
+	page := rendered(t, "actors", "content", view{Status: status})
+	require.Contains(t, page, ">unknown<")
+	require.NotContains(t, page, "not active")
+}
+
+func TestEpochsBeginWithTheNewest(t *testing.T) {
+	change := func(owner string, second int64) diagnosis.Change {
+		return diagnosis.Change{Subject: "role/SchedulerLeader", To: owner, At: time.Unix(second, 0)}
+	}
+	picture := drawTimeline(health.ClusterStatus{}, []diagnosis.Change{change("new", 9), change("old", 1)})
+	old, newest := picture.Boxes[0], picture.Boxes[1]
+	require.Less(t, newest.X+newest.Width, old.X)
+	require.LessOrEqual(t, old.X+old.Width, picture.Width)
 }

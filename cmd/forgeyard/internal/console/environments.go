@@ -109,12 +109,12 @@ type environmentPage struct {
 
 	Stores      []dataStore
 	Database    bool
-	OpenUndo    *undoView       // the undo that has begun and is not over
-	Undo        *undoView       // the undo that the tab shows
-	Question    *question       // its confirmation
-	Migrations  []model.Rollout // the latest rollouts whose migrations can be undone
-	Advised     *undoView       // the way back from a migration that Rollout has left in the data
-	Rollout     *model.Rollout  // the rollout that the URL selects, or else the latest one
+	OpenUndo    *undoView      // the undo that has begun and is not over
+	Undo        *undoView      // the undo that the tab shows
+	Question    *question      // its confirmation
+	Migrations  []migrationRow // the latest rollouts with a migration
+	Advised     *undoView      // the way back from a migration that Rollout has left in the data
+	Rollout     *model.Rollout // the rollout that the URL selects, or else the latest one
 	Steps       []model.Step
 	Rows        []hostRow
 	Rollback    *model.Rollout // Rollback is the rollout that undid Rollout.

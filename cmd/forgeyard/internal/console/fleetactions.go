@@ -18,9 +18,9 @@ import (
 
 func fleetActions() map[string]action {
 	return map[string]action{
-		"drain":   memberAction("Drain", "/console/members", (*client.Client).DrainMember),
-		"undrain": memberAction("Undrain", "/console/members", (*client.Client).UndrainMember),
-		"transfer-leader": memberAction("Transfer leadership to", "/console/leadership",
+		"drain":   memberAction("Drain", "is drained", "/console/members", (*client.Client).DrainMember),
+		"undrain": memberAction("Undrain", "is active", "/console/members", (*client.Client).UndrainMember),
+		"transfer-leader": memberAction("Transfer leadership to", "leads", "/console/leadership",
 			(*client.Client).TransferLeader),
 		"maintenance": {"state reason for", askMaintenance, setMaintenance},
 	}
@@ -28,7 +28,7 @@ func fleetActions() map[string]action {
 
 type memberMethod func(*client.Client, context.Context, model.MemberRequest) (model.Change, error)
 
-func memberAction(verb, page string, method memberMethod) action {
+func memberAction(verb, already, page string, method memberMethod) action {
 	plan := func(v *visit, f form) (model.Change, error) {
 		return method(v.console.api, v.request.Context(), model.MemberRequest{Node: f.Get("node"), DryRun: true})
 	}
@@ -38,7 +38,12 @@ func memberAction(verb, page string, method memberMethod) action {
 		if err != nil {
 			return err
 		}
-		if !change.Verdict.Allowed && !change.Already {
+		if change.Already {
+			q.Title = verb + " " + change.Name + "?"
+			q.obstruct(change.Name + " " + already + " already.")
+			return nil
+		}
+		if !change.Verdict.Allowed {
 			return change.Verdict.Err()
 		}
 		q.Set(expectField, fmt.Sprint(change.Config))

@@ -204,3 +204,13 @@ func TestTokenFormSharesTheLimitOnGuessesWithTheAPI(t *testing.T) {
 	resp, _ = f.signIn(f.personal, "", http.Header{access.VisitorHeader: {"key 203.0.113.8"}})
 	require.Equal(t, http.StatusSeeOther, resp.StatusCode)
 }
+
+func TestSignInLeadsBackToTheFormThatWasSent(t *testing.T) {
+	f := newFormSite(t)
+	const form = "/console/act/stop?page=P"
+	for referer, next := range map[string]string{form: form, "//example.org/": "", "/v1/tokens": ""} {
+		header := http.Header{"Referer": {"https://fleet.test" + referer}}
+		_, page := f.send(http.MethodPost, "/console/act/stop", nil, header)
+		require.Contains(t, page, `name="next" value="`+next+`"`)
+	}
+}

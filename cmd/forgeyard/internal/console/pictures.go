@@ -104,6 +104,12 @@ func drawTimeline(s health.ClusterStatus, newestFirst []diagnosis.Change) timeli
 	for _, i := range open {
 		t.Boxes[i].Width = t.Width - t.Boxes[i].X
 	}
+	// Mirror the picture, so that the present is beside the roles' names and needs no scrolling.
+	for _, boxes := range [][]box{t.Boxes, t.Marks} {
+		for i, b := range boxes {
+			boxes[i].X = left + t.Width - b.X - b.Width
+		}
+	}
 	return t
 }
 

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
@@ -124,6 +125,24 @@ func (q *question) say(format string, args ...any) {
 
 func (q *question) warn(format string, args ...any) {
 	q.Warnings = append(q.Warnings, fmt.Sprintf(format, args...))
+}
+
+// refuse puts the error with which the daemon would answer in place of the button. It ignores nil.
+func (q *question) refuse(err error) {
+	if err != nil {
+		q.obstruct(access.Advise(err))
+	}
+}
+
+// obstruct puts a reason in place of the button, unless it is empty.
+func (q *question) obstruct(reason string) {
+	if reason != "" && !slices.Contains(q.Obstacles, reason) {
+		q.Obstacles = append(q.Obstacles, reason)
+	}
+}
+
+func (q *question) refuseInMaintenance(v *visit) {
+	q.refuse(activityOf(q.Action).Check(v.status.Maintenance.State))
 }
 
 func (q *question) offer(name, label string) {

@@ -6,9 +6,12 @@ import (
 	"cmp"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/versionname"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
@@ -27,15 +30,25 @@ func promotionResult(p model.Promotion, err error) (result, error) {
 	return result{Next: pagePath("promotions", p.ID)}, err
 }
 
-// describePromotion adds what changes between two versions, which environments deploy the new one, and where that has
-// failed before.
-func (q *question) describePromotion(v *visit, project, channel, from, to string) {
-	q.Changes = v.changes(project, from, to)
-	for _, e := range v.followers(project, channel) {
-		q.say("The environment %s follows this channel, and then deploys %s to %s.",
-			e.Name, v.nameInProject(project, to), count(len(e.Hosts), "host"))
+// describePromotion adds what changes between two versions, which environments deploy or refuse the new one, and where
+// that has failed before.
+func (q *question) describePromotion(v *visit, p model.Promotion) {
+	q.Changes = v.changes(p.Project, p.Previous, p.Version)
+	for _, e := range v.followers(p.Project, p.Channel) {
+		isRollback := p.Action == model.Rollback
+		refusal, err := envops.WarnOfRefusal(v.request.Context(), v.console.api, e.Name, p.Version, isRollback)
+		switch {
+		case err != nil:
+			q.warn("It is unknown whether the environment %s will take it: %s", e.Name, problemOf(err).Message)
+		case refusal != "":
+			q.Dangerous, q.Verb = true, "Confirm all the same"
+			q.warn("%s", sentence(versionname.InProse(refusal, v.releasesOf(e.Name))))
+		default:
+			q.say("The environment %s follows this channel, and then deploys %s to %s.",
+				e.Name, v.nameInProject(p.Project, p.Version), count(len(e.Hosts), "host"))
+		}
 	}
-	q.warnOfFailures(v.wholeRelease(project, to))
+	q.warnOfFailures(v.wholeRelease(p.Project, p.Version))
 }
 
 // warnOfFailures names each environment in which a release has failed.
@@ -65,6 +78,11 @@ func (q *question) askAboutChannel(v *visit) (model.History, error) {
 	return h, nil
 }
 
+// planned returns the promotion that a request would store.
+func planned(c model.Channel, action model.Action, version string) model.Promotion {
+	return model.Promotion{Project: c.Project, Channel: c.Name, Previous: c.Version, Version: version, Action: action}
+}
+
 func askPromote(v *visit, q *question) error {
 	project, channel, version := q.Get("project"), q.Get("channel"), q.Get("version")
 	q.Back = pagePath("releases", project, version)
@@ -73,7 +91,10 @@ func askPromote(v *visit, q *question) error {
 		return err
 	}
 	q.Title = fmt.Sprintf("Promote %s %s to the channel %s?", project, v.nameInProject(project, version), channel)
-	q.describePromotion(v, project, channel, h.Channel.Version, version)
+	if _, err := v.console.api.Release(v.request.Context(), project, version); isMissing(err) {
+		return err
+	}
+	q.describePromotion(v, planned(h.Channel, model.Promote, version))
 	return nil
 }
 
@@ -90,11 +111,11 @@ func askRollBackChannel(v *visit, q *question) error {
 		return err
 	}
 	if h.RollbackTo == "" {
-		return model.ErrState.Because("the channel %s/%s has no earlier release to roll back to", project, channel)
+		return h.Channel.RefuseRollback()
 	}
 	q.Title = fmt.Sprintf("Roll the channel %s/%s back to %s?",
 		project, channel, v.nameInProject(project, h.RollbackTo))
-	q.describePromotion(v, project, channel, h.Channel.Version, h.RollbackTo)
+	q.describePromotion(v, planned(h.Channel, model.Rollback, h.RollbackTo))
 	return nil
 }
 
@@ -112,9 +133,6 @@ func (q *question) askAboutPromotion(v *visit, title string, needs access.Permis
 	}
 	q.need(v, needs, p.Project+"/"+p.Channel)
 	q.Title = fmt.Sprintf(title, p.Project+" "+v.nameInProject(p.Project, p.Version).String(), p.Channel)
-	if p.State.Final() {
-		q.Obstacles = append(q.Obstacles, "The promotion has ended, in the state "+string(p.State)+".")
-	}
 	return p, nil
 }
 
@@ -123,11 +141,17 @@ func askApprove(v *visit, q *question) error {
 	if err != nil {
 		return err
 	}
-	if p.RequestedByCaller {
-		q.Obstacles = append(q.Obstacles, "You have requested it, so somebody else must approve it.")
+	switch {
+	case p.State != model.Pending:
+		q.refuse(p.Refuse("approved"))
+		return nil
+	case p.RequestedByCaller:
+		q.obstruct("You have requested it, so somebody else must approve it.")
+	case p.ApprovedByCaller:
+		q.obstruct("You have approved it already.")
 	}
 	q.say("Requested by %s. It has %d of %d approvals, and is published with the last one.",
-		p.RequestedBy, len(p.ApprovedBy), p.ApprovalsNeeded)
+		access.Person(p.RequestedBy), len(p.ApprovedBy), p.ApprovalsNeeded)
 	if p.Gate != "" {
 		q.say("It also waits for %s.", p.Gate)
 	}
@@ -136,7 +160,7 @@ func askApprove(v *visit, q *question) error {
 			q.List = append(q.List, strings.TrimSuffix(o.Environment+": "+outcomeText(o.Fate)+": "+o.Reason, ": "))
 		}
 	}
-	q.describePromotion(v, p.Project, p.Channel, p.Previous, p.Version)
+	q.describePromotion(v, p)
 	return nil
 }
 
@@ -144,18 +168,24 @@ func approve(v *visit, f form) (result, error) {
 	return promotionResult(v.console.api.ApprovePromotion(v.request.Context(), f.Get("promotion")))
 }
 
-func (q *question) askToCancel(v *visit, title string, needs access.Permission) error {
+// askToCancel is for an action by which a promotion comes to be "rejected" or "withdrawn", in one of the given states.
+func (q *question) askToCancel(v *visit, title string, needs access.Permission, toBe string, in ...model.State) error {
 	p, err := q.askAboutPromotion(v, title, needs)
-	if err == nil {
-		kept := cmp.Or(v.nameInProject(p.Project, p.Previous).String(), "no release")
-		q.say("The promotion is cancelled, and the channel keeps %s.", kept)
+	if err != nil {
+		return err
 	}
-	return err
+	if !slices.Contains(in, p.State) {
+		q.refuse(p.Refuse(toBe))
+		return nil
+	}
+	kept := cmp.Or(v.nameInProject(p.Project, p.Previous).String(), "no release")
+	q.say("The promotion is cancelled, and the channel keeps %s.", kept)
+	return nil
 }
 
 func askReject(v *visit, q *question) error {
 	q.Reason = true
-	return q.askToCancel(v, "Reject %s for the channel %s?", access.ReleaseApprove)
+	return q.askToCancel(v, "Reject %s for the channel %s?", access.ReleaseApprove, "rejected", model.Pending)
 }
 
 func reject(v *visit, f form) (result, error) {
@@ -164,7 +194,8 @@ func reject(v *visit, f form) (result, error) {
 }
 
 func askWithdraw(v *visit, q *question) error {
-	return q.askToCancel(v, "Withdraw the promotion of %s to the channel %s?", access.ReleasePromote)
+	return q.askToCancel(v, "Withdraw the promotion of %s to the channel %s?", access.ReleasePromote, "withdrawn",
+		model.Pending, model.Approved)
 }
 
 func withdraw(v *visit, f form) (result, error) {

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/versionname"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -153,6 +154,7 @@ func askRestart(v *visit, q *question) error {
 		return err
 	}
 	q.Title = fmt.Sprintf("Restart the environment %s?", e.Name)
+	q.obstruct(e.Blocked)
 	q.say("New processes of %s replace the running ones on %s, as in a deployment.",
 		v.versionName(e.Name, e.Live.Version), count(len(e.Hosts), "host"))
 	if len(e.NewerSecrets) > 0 {
@@ -174,6 +176,12 @@ func askStop(v *visit, q *question) error {
 	q.Title, q.Dangerous = fmt.Sprintf("Stop the environment %s?", e.Name), true
 	q.warn("%s stops on %s, and answers no request until you deploy a version again. Its data stays.",
 		v.versionName(e.Name, e.Live.Version), count(len(e.Hosts), "host"))
+	if users := envops.WarnOfStop(readAllowed(v, v.console.api.Environments).Environments, e.Name); users != "" {
+		q.warn("%s.", sentence(users))
+	}
+	if e.Blocked != "" {
+		q.warn("It cannot be deployed again yet: %s", e.Blocked)
+	}
 	q.warnOfAbsent(e)
 	return nil
 }

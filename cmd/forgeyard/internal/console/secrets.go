@@ -5,7 +5,6 @@ package console
 import (
 	"fmt"
 	"maps"
-	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -78,7 +77,7 @@ func (q *question) askAboutSecret(v *visit) (present model.Secret, known bool, e
 	if i := slices.IndexFunc(list.Secrets, func(s model.Secret) bool { return s.Name == name }); i >= 0 {
 		present = list.Secrets[i]
 		q.say("It has version %d now, which %s has set at %s.",
-			present.Version, present.SetBy, present.SetAt.UTC().Format("2006-01-02 15:04 UTC"))
+			present.Version, access.Person(present.SetBy), present.SetAt.UTC().Format("2006-01-02 15:04 UTC"))
 	}
 	if len(present.UsedBy) > 0 {
 		q.say("It is used by %s.", strings.Join(present.UsedBy, ", "))
@@ -118,7 +117,7 @@ func (v *visit) requireOwner(scope model.Scope) (err error) {
 	} else {
 		_, err = v.console.api.Environment(v.request.Context(), scope.Environment)
 	}
-	if err != nil && statusOf(err) == http.StatusNotFound {
+	if isMissing(err) {
 		return err
 	}
 	return nil
@@ -168,7 +167,7 @@ func askRemoveSecret(v *visit, q *question) error {
 func removeSecret(v *visit, f form) (result, error) {
 	in := model.RemoveRequest{Scope: secretScope(f), Names: []string{f.text("name")}}
 	change, err := v.console.api.RemoveSecrets(v.request.Context(), in)
-	if err != nil && statusOf(err) == http.StatusNotFound { // It is gone, as the visitor has asked.
+	if isMissing(err) { // It is gone, as the visitor has asked.
 		err = nil
 	}
 	return result{Next: secretsPage, Text: f.text("name") + " is deleted.", Warnings: change.Warnings}, err

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -34,6 +35,9 @@ func askBeginSiteMaintenance(v *visit, q *question) error {
 	q.Title, q.Reason = fmt.Sprintf("Begin site maintenance of %s?", e.Name), true
 	q.say("Visitors get the status 503 and a maintenance page. " +
 		"The processes keep running, and deployments and tasks work as usual.")
+	if err == nil {
+		q.refuse(e.Settings.CheckHasVisitors())
+	}
 	for _, d := range e.Domains {
 		q.List = append(q.List, d.Name)
 	}
@@ -66,10 +70,11 @@ func askEndSiteMaintenance(v *visit, q *question) error {
 	}
 	q.Set(expectField, maintenanceID(e))
 	q.Title = fmt.Sprintf("End site maintenance of %s?", e.Name)
+	q.obstruct(e.StaysClosed)
 	q.say("Visitors reach the application again.")
 	if m := e.Maintenance; m != nil {
 		q.say("It was begun at %s by %s",
-			m.Since.UTC().Format("2006-01-02 15:04 UTC"), strings.TrimSuffix(m.By+": "+m.Reason, ": "))
+			m.Since.UTC().Format("2006-01-02 15:04 UTC"), strings.TrimSuffix(access.Person(m.By)+": "+m.Reason, ": "))
 	}
 	q.warnOfAbsent(e)
 	return nil

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"net/url"
+	"slices"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console/joblog"
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -38,8 +39,13 @@ func commandPath(environment, id string) string {
 
 func askRunTask(v *visit, q *question) error {
 	name, task := q.Get("environment"), q.Get("task")
-	_, err := q.askAboutEnvironment(v)
+	e, err := q.askAboutEnvironment(v)
 	q.Back = tabPath(name, tasksTab)
+	if !slices.ContainsFunc(e.Tasks, func(t model.TaskStatus) bool { return t.Name == task }) {
+		q.obstruct("What runs in the environment has no such task.")
+	} else if openCommand(e, task) != "" {
+		q.obstruct("The task has not finished yet, and only one run of it is allowed at a time.")
+	}
 	if from := q.Get("from"); from != "" {
 		q.Back = tabPath(from, dataTab)
 	}

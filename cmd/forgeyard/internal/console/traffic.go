@@ -4,6 +4,7 @@
 package console
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -23,6 +24,7 @@ type trafficChart struct {
 	Peak    int     // the requests of the busiest minute
 	Slowest float64 // the highest mean latency of a minute, in milliseconds
 	Bars    []trafficBar
+	Targets []trafficBar // what a finger can tap: each covers several minutes, and leads to the worst of them
 	Marks   []rolloutMark
 }
 
@@ -64,6 +66,7 @@ func newTrafficChart(t *model.Traffic, rollouts []model.Rollout, name func(versi
 			Latency: int(chartHeight * m.Mean / max(c.Slowest, leastLatencyScale)),
 		})
 	}
+	c.addTargets()
 	for _, r := range rollouts {
 		begun := r.State == model.Live || r.State == model.Reverted || r.State == model.Failed
 		if r.PartOfUndo != "" && (r.Action == model.Stop || r.Action == model.Restart) { // An undo gets one mark.
@@ -90,4 +93,22 @@ func newTrafficChart(t *model.Traffic, rollouts []model.Rollout, name func(versi
 		}
 	}
 	return c
+}
+
+// addTargets divides the hour into twelve parts. The worst minute of a part has the most errors, or else is slowest.
+func (c *trafficChart) addTargets() {
+	const parts = 12
+	for part := range parts {
+		bars := slices.DeleteFunc(slices.Clone(c.Bars), func(b trafficBar) bool {
+			return min(max(0, int(b.X*parts/100)), parts-1) != part
+		})
+		if len(bars) == 0 {
+			continue
+		}
+		worst := slices.MaxFunc(bars, func(a, b trafficBar) int {
+			return cmp.Or(a.Errors-b.Errors, a.Latency-b.Latency, a.Requests-b.Requests)
+		})
+		worst.X = float64(part) * 100 / parts
+		c.Targets = append(c.Targets, worst)
+	}
 }

@@ -150,14 +150,33 @@ func hasMigrated(r model.Rollout) bool {
 	return r.Action == model.Deploy && len(r.Backups) > 0 && r.State.Final() && r.PartOfUndo == ""
 }
 
+// migrationRow is a rollout with a migration.
+type migrationRow struct {
+	model.Rollout
+	Mark string // why it cannot be undone, or ""
+}
+
 // loadMigrations lists the latest rollouts with a migration.
 func (p *environmentPage) loadMigrations(v *visit) {
 	const most = 10
 	for _, r := range v.rollouts(p.Name, client.Page{Limit: backupsRead}).Rollouts {
 		if hasMigrated(r) && len(p.Migrations) < most {
-			p.Migrations = append(p.Migrations, r)
+			p.Migrations = append(p.Migrations, migrationRow{r, v.migrationMark(r)})
 		}
 	}
+}
+
+func (v *visit) migrationMark(listed model.Rollout) string {
+	if listed.VersionUndone {
+		return "undone"
+	}
+	switch r := readWith(v, v.console.api.Rollout, listed.ID); {
+	case r.MigrationUndone:
+		return "not in the data"
+	case r.Receipt != nil && r.Receipt.PriorVersion == "":
+		return "first version"
+	}
+	return ""
 }
 
 // loadUndo loads the undo that the URL selects, or else the plan of a new one.
@@ -177,6 +196,9 @@ func (p *environmentPage) loadUndo(v *visit) {
 		p.loadMigrations(v)
 	}
 	p.askUndo()
+	if p.Question != nil {
+		p.Question.refuseInMaintenance(v)
+	}
 }
 
 // askUndo puts the confirmation on the tab, if the undo can be begun or continued.
@@ -211,13 +233,19 @@ func foldUndos(rollouts []model.Rollout, undos []*undoView) (entries []historyEn
 	return entries
 }
 
+// undosAmong returns an environment's undos, unless none of the rollouts belongs to one.
+func (v *visit) undosAmong(environment string, rollouts []model.Rollout) []model.UndoPlan {
+	if !slices.ContainsFunc(rollouts, func(r model.Rollout) bool { return r.PartOfUndo != "" }) {
+		return nil
+	}
+	return readAllowed(v, with(v.console.api.Undos, environment)).Undos
+}
+
 func (p *environmentPage) loadHistory(v *visit) {
 	p.History = v.rollouts(p.Name, v.page())
 	var undos []*undoView
-	if slices.ContainsFunc(p.History.Rollouts, func(r model.Rollout) bool { return r.PartOfUndo != "" }) {
-		for _, plan := range readAllowed(v, with(v.console.api.Undos, p.Name)).Undos {
-			undos = append(undos, v.viewUndo(&plan))
-		}
+	for _, plan := range v.undosAmong(p.Name, p.History.Rollouts) {
+		undos = append(undos, v.viewUndo(&plan))
 	}
 	p.Entries = foldUndos(p.History.Rollouts, undos)
 }

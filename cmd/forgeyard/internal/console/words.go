@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console/joblog"
@@ -31,6 +32,7 @@ func functions() template.FuncMap {
 		"setback": setback, "outcomeText": outcomeText, "hostChips": hostChips,
 		"plain": joblog.Plain, "commit": source.ShortCommit,
 		"releaseName": releaseName, "releaseTitle": versionname.Title, "describeRelease": describeRelease,
+		"who": access.Person, "people": access.People, "roleState": roleState,
 		"tabsOf": tabsOf, "hasMigrated": hasMigrated, "undoOf": undoOfPath,
 		"oneMachine": func() string { return diagnosis.OneMachineNote },
 		"ownLabels":  func(labels []string) []string { own, _ := model.SplitFeatures(labels); return own },
@@ -43,8 +45,8 @@ func functions() template.FuncMap {
 		"short":      func(s string) string { return s[:min(len(s), 12)] },
 		"add":        func(a, b int) int { return a + b },
 		"sub":        func(a, b int) int { return a - b },
-		"states": func() []fsm.Maintenance {
-			return []fsm.Maintenance{fsm.Normal, fsm.NoScheduling, fsm.NoReleasePromotion, fsm.ReadOnly, fsm.FullMaintenance}
+		"pauses": func() []fsm.Maintenance {
+			return []fsm.Maintenance{fsm.NoScheduling, fsm.NoReleasePromotion, fsm.ReadOnly, fsm.FullMaintenance}
 		},
 	}
 }
@@ -61,7 +63,8 @@ func tone(state string) string {
 			"changing", "approved", "releasing", "next", "changed"},
 		"idle": {
 			"new", "idle",
-			"note", "queued", "blocked", "skipped", "cancelled", "superseded", "waiting", "untouched",
+			"note", "queued", "blocked", "skipped", "cancelled", "withdrawn", "superseded", "waiting", "untouched",
+			"first version", "not in the data",
 			"built", "filtered", "no_file", "replaced", "stopped", "deployed", "not deployed", "",
 		},
 	} {
@@ -77,6 +80,16 @@ func jobState(s model.JobState) string {
 		return "running"
 	}
 	return string(s)
+}
+
+func roleState(r health.RoleRow) string {
+	switch r.Active {
+	case health.Yes:
+		return "active"
+	case health.No:
+		return "not active"
+	}
+	return "unknown"
 }
 
 func runState(r model.Run) string {
@@ -118,6 +131,9 @@ func keptRule(k service.KeptRule, environment string) string {
 	state, fix := k.Explain(environment)
 	return state + "; " + fix
 }
+
+// sentence capitalizes a message that begins with an English word.
+func sentence(message string) string { return strings.ToUpper(message[:1]) + message[1:] }
 
 func duration(d time.Duration) string { return units.Span(max(0, d.Milliseconds())) }
 

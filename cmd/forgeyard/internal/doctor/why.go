@@ -37,7 +37,7 @@ func FindRole(s health.ClusterStatus, ref string) (health.RoleRow, error) {
 // Explain says why a role is or is not active. It checks the quorum, the grant, the epoch, the fence row and the actor, in that order.
 func Explain(in Input, row health.RoleRow) diagnosis.Why {
 	w := diagnosis.Why{Header: in.Status.Header, Role: row.Role, Active: true, Findings: []health.Finding{}}
-	w.Kind = "RoleWhy"
+	w.Kind, w.Unknown = "RoleWhy", row.Active == health.NotKnown
 	for _, link := range []diagnosis.Link{quorumLink(in), grantLink(in, row), epochLink(in, row), fenceLink(in, row), actorLink(row)} {
 		if !w.Active {
 			link.State, link.Detail = diagnosis.LinkWaiting, "is blocked by the failed step above"

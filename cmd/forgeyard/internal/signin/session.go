@@ -16,6 +16,7 @@ import (
 	"errors"
 	"log/slog"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -270,6 +271,8 @@ func (h signedIn) Refuse(w http.ResponseWriter, r *http.Request, err error) {
 	var next string
 	if r.Method == http.MethodGet && isConsolePage(r.URL.RequestURI()) {
 		next = r.URL.RequestURI()
+	} else if form, err := url.Parse(r.Referer()); err == nil && isConsolePage(form.RequestURI()) {
+		next = form.RequestURI() // The visitor returns to the form that could not be sent.
 	}
 	h.sessions.rememberNext(w, r, next)
 	if status, _ := access.Explain(err); errors.Is(err, errSession) {

@@ -188,8 +188,10 @@ func (a api) history(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 	}
 	var rows []numbered[model.Promotion]
 	doc := model.History{Meta: meta("ChannelHistory"), Channel: c}
+	if doc.RollbackTo, err = a.rollbackTarget(r.Context(), c); err != nil {
+		return 0, nil, err
+	}
 	err = a.DB.Batch(r.Context(), func(b *pgx.Batch) {
-		b.Queue(rollbackSQL, c.Project, c.Name, c.Version, c.Seq).QueryRow(func(row pgx.Row) error { return row.Scan(&doc.RollbackTo) })
 		query.Rows(b, &rows, a.scanPromotion, promotionSQL+`WHERE p.project = $1 AND p.channel = $2 AND ($3::bigint = 0 OR p.ordinal < $3)
 			ORDER BY p.ordinal DESC LIMIT $4`, n.project, n.name, p.after, p.limit+1)
 	})

@@ -94,15 +94,6 @@ func (a api) retry(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 	}})
 }
 
-// rollbackSQL selects the release to roll back to. Normally that is the channel's most recent earlier release that has not been deleted. After
-// a failed promotion, however, a publisher may already point to the failed release. The rollback then goes to the channel's current release.
-const rollbackSQL = `
-SELECT coalesce(CASE WHEN EXISTS (
-         SELECT FROM forge.promotions p JOIN forge.publications x ON x.promotion_id = p.id
-          WHERE p.project = $1 AND p.channel = $2 AND p.state = 'Failed' AND p.seq > $4 AND x.state IN ('Published', 'Unknown'))
-       THEN $3::text END,
-       forge.channel_rollback_target($1, $2, $3), '')`
-
 func (a api) rollback(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 	n, err := channelOf(r)
 	if err != nil {
@@ -112,11 +103,8 @@ func (a api) rollback(_ http.ResponseWriter, r *http.Request) (int, any, error) 
 		if q := r.URL.Query(); q.Has("expect") && q.Get("expect") != c.Version {
 			return "", moved(c, q.Get("expect"))
 		}
-		err = a.DB.Batch(r.Context(), func(b *pgx.Batch) {
-			b.Queue(rollbackSQL, c.Project, c.Name, c.Version, c.Seq).QueryRow(func(row pgx.Row) error { return row.Scan(&version) })
-		})
-		if err == nil && version == "" {
-			err = model.ErrState.Because("channel %s has no earlier release to roll back to", n).Hinted("see: forgeyard release history %s", n)
+		if version, err = a.rollbackTarget(r.Context(), c); err == nil && version == "" {
+			err = c.RefuseRollback()
 		}
 		return version, err
 	}})

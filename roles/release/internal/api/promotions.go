@@ -18,6 +18,14 @@ import (
 	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
+// successorSQL is the promotion that has replaced the promotion p, or NULL. One transaction cancels the old promotion
+// and stores the new one, in the name of the same caller.
+const successorSQL = `CASE WHEN p.state = 'Cancelled' THEN (
+  SELECT jsonb_build_object('id', id, 'version', version) FROM (
+    SELECT * FROM forge.promotions n WHERE (n.project, n.channel) = (p.project, p.channel) AND n.ordinal > p.ordinal
+     ORDER BY n.ordinal LIMIT 1) n
+   WHERE n.requested_by = p.cancelled_by AND n.requested_at < p.finished_at + interval '1 s') END`
+
 const promotionSQL = `
 SELECT p.ordinal, p.id, p.project, p.channel, p.version, coalesce(p.previous, ''), p.action, p.state,
        coalesce((SELECT r.reason FROM forge.rejections r WHERE r.promotion_id = p.id), p.reason),
@@ -25,14 +33,25 @@ SELECT p.ordinal, p.id, p.project, p.channel, p.version, coalesce(p.previous, ''
        ARRAY(SELECT a.approver FROM forge.approvals a WHERE a.promotion_id = p.id ORDER BY a.at),
        CASE p.state WHEN 'Pending' THEN c.approvals ELSE 0 END, coalesce(p.cancelled_by, ''), p.finished_at, c.global,
        CASE WHEN p.state IN ('Pending', 'Approved') THEN ` + outcome.GateSQL + ` END,
-       (SELECT coalesce(jsonb_agg(to_jsonb(x) ORDER BY x.position), '[]') FROM forge.publications x WHERE x.promotion_id = p.id)
+       (SELECT coalesce(jsonb_agg(to_jsonb(x) ORDER BY x.position), '[]') FROM forge.publications x WHERE x.promotion_id = p.id),
+       EXISTS (SELECT FROM forge.rejections r WHERE r.promotion_id = p.id), ` + successorSQL + `
   FROM forge.promotions p JOIN forge.channels c ON (c.project, c.name) = (p.project, p.channel) `
 
 func (a api) scanPromotion(row pgx.CollectableRow) (n numbered[model.Promotion], err error) {
 	p, global := &n.item, false
 	var gate *outcome.Gate
+	var isRejected bool
 	err = row.Scan(&n.ordinal, &p.ID, &p.Project, &p.Channel, &p.Version, &p.Previous, &p.Action, &p.State, &p.Reason, &p.Seq, &p.Epoch,
-		&p.RequestedBy, &p.RequestedAt, &p.AdmittedBy, &p.ApprovedBy, &p.ApprovalsNeeded, &p.CancelledBy, &p.FinishedAt, &global, &gate, &p.Publications)
+		&p.RequestedBy, &p.RequestedAt, &p.AdmittedBy, &p.ApprovedBy, &p.ApprovalsNeeded, &p.CancelledBy,
+		&p.FinishedAt, &global, &gate, &p.Publications, &isRejected, &p.ReplacedBy)
+	switch {
+	case isRejected:
+		p.Cancellation, p.ReplacedBy = model.Rejected, nil
+	case p.ReplacedBy != nil:
+		p.Cancellation = model.Replaced
+	case p.State == model.Cancelled:
+		p.Cancellation = model.Withdrawn
+	}
 	if v := gate.Decide(); v.State == outcome.Waiting {
 		p.Gate = v.Why
 	}
@@ -132,10 +151,6 @@ func (a api) changeFound(r *http.Request, p model.Promotion, fill func(b *pgx.Ba
 	return a.promotion(r.Context(), p.ID)
 }
 
-func wrongState(p model.Promotion, verb string) *access.Fault {
-	return model.ErrState.Because("promotion %s is %s and cannot be %s", p.ID, p.State, verb).Hinted("see: forgeyard release show %s", p.ID)
-}
-
 // personSQL returns an SQL expression for a caller's identity. It ignores case, because providers let users change the
 // case of their name.
 func personSQL(caller string) string { return "lower(forge.principal(" + caller + "))" }
@@ -169,7 +184,7 @@ func (a api) approve(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 		err = model.ErrOwn.Because("%s requested promotion %s and cannot approve it", caller(r), p.ID).
 			Hinted("somebody else must approve it, with a token or certificate of their own, or on a daemon's administration socket")
 	case err == nil && len(counted) == 0:
-		err = wrongState(p, "approved")
+		err = p.Refuse("approved")
 	}
 	return http.StatusOK, p, err
 }
@@ -181,7 +196,7 @@ func (a api) cancel(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 	if err != nil || p.State == model.Cancelled {
 		return http.StatusOK, p, err
 	}
-	refusal := wrongState(p, "cancelled")
+	refusal := p.Refuse("cancelled")
 	if slices.ContainsFunc(p.Publications, func(x model.Publication) bool { return x.Open }) {
 		refusal = refusal.Hinted("if a publisher is stuck, give it up with: forgeyard release cancel %s --force", p.ID)
 	}
@@ -196,7 +211,7 @@ func (a api) abandon(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 			AND (state = 'Promoting' OR EXISTS (SELECT FROM forge.publications WHERE promotion_id = $1 AND open))`, id, caller)
 	})
 	if err == nil && p.CancelledBy == "" {
-		err = wrongState(p, "cancelled")
+		err = p.Refuse("cancelled")
 	}
 	return http.StatusAccepted, p, err
 }

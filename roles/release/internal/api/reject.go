@@ -39,7 +39,7 @@ func (a api) reject(w http.ResponseWriter, r *http.Request) (int, any, error) {
 		query.Rows(b, &rejections, pgx.RowTo[bool], `SELECT true FROM forge.rejections WHERE promotion_id = $1`, id)
 	})
 	if err == nil && len(rejections) == 0 {
-		err = wrongState(p, rejected)
+		err = p.Refuse(rejected)
 	}
 	return http.StatusOK, p, err
 }

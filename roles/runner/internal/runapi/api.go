@@ -90,7 +90,7 @@ var (
 	keyParameter           = access.Header(access.IdempotencyHeader, "A repeated request with this key takes effect once.")
 	stateParameter         = access.Query[model.RunState]("state", "Only runs in this state.")
 	queueParameter         = access.Query[string]("queue", "Only runs of this queue.")
-	runNameParameter       = access.Query[string]("name", "Only runs of this name, in which * stands for any text.")
+	runNameParameter       = access.Query[string]("name", "Only runs of this name, in any case; * stands for any text.")
 	limitParameter         = access.Query[int]("limit", "The most rows to return.")
 	afterParameter         = access.Query[string]("after", "The field next of the previous page.")
 	attemptParameter       = access.Query[int]("attempt", "The attempt's number, starting at 1. The default is the newest attempt.")

@@ -77,7 +77,7 @@ func cancelRun(
 	if len(reason) > wire.MaxReason {
 		return 0, access.ErrBadRequest.Because("reason: %d bytes; the limit is %d", len(reason), wire.MaxReason)
 	}
-	why := "cancelled by " + access.CallerOf(ctx).String()
+	why := "cancelled by " + access.Person(access.CallerOf(ctx).String())
 	if reason != "" {
 		why += ": " + reason
 	}

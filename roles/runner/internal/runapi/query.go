@@ -42,7 +42,7 @@ coalesce(r.rerun_of, ''), r.concurrency`
 // listSQL selects a page of runs. It finds the newest runs first, and then counts the jobs of only those.
 const listSQL = `
 WITH newest AS MATERIALIZED (
-  SELECT * FROM forge.runs WHERE ($2 = '' OR id < $2) AND ($3 = '' OR queue = $3) AND ($4 = '' OR name LIKE $4) ORDER BY id DESC LIMIT $1)
+  SELECT * FROM forge.runs WHERE ($2 = '' OR id < $2) AND ($3 = '' OR queue = $3) AND ($4 = '' OR name ILIKE $4) ORDER BY id DESC LIMIT $1)
 SELECT ` + runColumnsSQL + `, ` + countsSQL + `
   FROM newest r JOIN forge.jobs j ON j.run_id = r.id
  GROUP BY r.id, r.name, r.queue, r.source, r.submitted_by, r.submitted_at, r.admitted_by, r.rerun_of, r.concurrency ORDER BY r.id DESC`
@@ -81,7 +81,7 @@ type Filter struct {
 	After string         // the run after which the page begins, "" for the newest
 	State model.RunState // "" for any
 	Queue string         // "" for any
-	Name  string         // a name, in which * stands for any text; "" for any
+	Name  string         // a name, in which * stands for any text, and case is ignored; "" for any
 }
 
 // likePattern turns the pattern of a Filter into one for LIKE.

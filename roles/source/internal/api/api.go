@@ -58,7 +58,10 @@ func (a API) Routes() []access.Route {
 		return access.Route{Method: http.MethodPost, Pattern: pattern, Permission: p, Activity: access.Write, Audit: audit, Handler: h, Doc: &doc}
 	}
 	cancel := post(build+"/cancel", access.BuildCancel, "build.cancel", access.JSON(a.cancel),
-		access.Doc{Summary: "Cancel a build, or decline a fork's", Response: buildDoc})
+		access.Doc{
+			Summary: "Cancel a build, or decline a fork's", Response: buildDoc,
+			Request: access.JSONOf[model.CancelRequest](),
+		})
 	cancel.Activity = 0 // As with runs, cancelling is allowed during cluster maintenance.
 	routes := []access.Route{
 		get("/v1/repositories", access.JSON(a.listRepositories),

@@ -60,7 +60,7 @@ func (a API) build(ctx context.Context, id string) (model.Build, error) {
 	err := a.Store.Batch(ctx, func(b *pgx.Batch) {
 		query.Rows(b, &found, a.scanBuild, buildsSQL+`WHERE b.id = $1`, strings.ToUpper(id))
 		query.Structs(b, &statuses, statusesSQL, strings.ToUpper(id))
-		query.Structs(b, &deliveries, deliveriesSQL, strings.ToUpper(id))
+		query.Structs(b, &deliveries, deliveriesSQL(), strings.ToUpper(id))
 	})
 	if err != nil {
 		return model.Build{}, err

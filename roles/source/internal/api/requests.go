@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/oklog/ulid/v2"
@@ -17,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/source/model"
+	"github.com/forgeyard/forgeyard/roles/store"
 )
 
 // These statements insert a build that a user has requested. In both, $1 is the new build's ID, $2 the caller and $3 the idempotency key.
@@ -98,7 +100,7 @@ func (a API) start(w http.ResponseWriter, r *http.Request) (int, model.Build, er
 		return 0, model.Build{}, err
 	}
 	name := cmp.Or(in.Ref, string(model.BranchRef(repo.DefaultBranch)))
-	none := access.ErrNotFound.Because("the fleet has not seen the ref %.200q of %s", name, repo.Name).Hinted("see: forgeyard build why %s", repo.Name)
+	none := model.RefuseUnseenRef(repo.Name, name)
 	same := func(b model.Build) bool {
 		return b.RerunOf == "" && b.Repository == repo.Name && slices.Contains(refsNamed(name), b.Ref)
 	}
@@ -119,8 +121,8 @@ func (a API) rerun(w http.ResponseWriter, r *http.Request) (int, model.Build, er
 	if err != nil {
 		return 0, old, err
 	}
-	if !old.State.Final() {
-		return 0, old, wrongState(old, "only a finished build can be run again").Hinted("wait for it, or cancel it first")
+	if err := old.CheckRerun(); err != nil {
+		return 0, old, err
 	}
 	if err := a.checkRerun(r.Context(), old, in); err != nil {
 		return 0, old, err
@@ -143,31 +145,30 @@ func (a API) checkRerun(ctx context.Context, old model.Build, in runs.RerunReque
 	case err != nil:
 		return err
 	case len(all) == 0:
-		return wrongState(old, "it has no run to take results from").Hinted("repeat the whole build")
+		return old.Refuse("it has no run to take results from").Hinted("repeat the whole build")
 	case len(in.Jobs)+len(failed) == 0:
-		return wrongState(old, "none of its jobs failed").Hinted("name the jobs to repeat with --job, or repeat all of them")
+		return old.Refuse("none of its jobs failed").
+			Hinted("name the jobs to repeat with --job, or repeat all of them")
 	}
 	for _, name := range in.Jobs {
 		if !slices.ContainsFunc(all, func(job string) bool { return runs.InMatrix(job, name) }) {
-			return wrongState(old, fmt.Sprintf("it has no job %q", name)).Hinted("see its jobs: forgeyard run show %s", old.Run)
+			return old.Refuse(fmt.Sprintf("it has no job %q", name)).
+				Hinted("see its jobs: forgeyard run show %s", old.Run)
 		}
 	}
 	return nil
 }
 
-func wrongState(b model.Build, rule string) *access.Fault {
-	return model.ErrState.Because("build %s#%d is %s; %s", b.Repository, b.Number, b.State, rule).Hinted("see: forgeyard build list %s", b.Repository)
-}
-
-// mark runs an UPDATE of the build $1 on behalf of the caller $2, and returns the build as it is afterwards.
-func (a API) mark(r *http.Request, sql string) (model.Build, error) {
+// mark runs an UPDATE of the build $1 on behalf of the caller $2, with any further arguments, and returns the build
+// as it is afterwards.
+func (a API) mark(r *http.Request, sql string, more ...any) (model.Build, error) {
 	ctx := r.Context()
 	b, err := a.build(ctx, r.PathValue("id"))
 	if err != nil {
 		return b, err
 	}
 	describeBuild(ctx, b)
-	if _, err := a.Store.Exec(ctx, sql, b.ID, caller(r)); err != nil {
+	if _, err := a.Store.Exec(ctx, sql, append([]any{b.ID, caller(r)}, more...)...); err != nil {
 		return b, err
 	}
 	a.Bus.Notify(events.Builds)
@@ -178,15 +179,30 @@ func (a API) approve(_ http.ResponseWriter, r *http.Request) (int, model.Build, 
 	b, err := a.mark(r, `UPDATE forge.builds SET approved_by = $2
 		WHERE id = $1 AND state = 'waiting' AND approved_by IS NULL AND cancelled_by IS NULL AND superseded = ''`)
 	if err == nil && b.ApprovedBy == "" {
-		err = wrongState(b, "only the build of a fork's newest commit can be approved, and only while it is waiting")
+		err = b.Refuse(model.ApprovalRule)
 	}
 	return http.StatusOK, b, err
 }
 
-func (a API) cancel(_ http.ResponseWriter, r *http.Request) (int, model.Build, error) {
-	b, err := a.mark(r, `UPDATE forge.builds SET cancelled_by = $2 WHERE id = $1 AND finished_at IS NULL AND cancelled_by IS NULL`)
+// maxCancelReason is the most bytes of the reason for a cancellation.
+const maxCancelReason = 500
+
+func (a API) cancel(w http.ResponseWriter, r *http.Request) (int, model.Build, error) {
+	var in model.CancelRequest
+	if r.ContentLength != 0 {
+		if err := access.ReadJSON(w, r, &in); err != nil {
+			return 0, model.Build{}, err
+		}
+	}
+	if len(in.Reason) > maxCancelReason {
+		refusal := access.ErrBadRequest.Because("reason: %d bytes; the limit is %d", len(in.Reason), maxCancelReason)
+		return 0, model.Build{}, refusal
+	}
+	reason := strings.Join(strings.Fields(store.Text(in.Reason, maxCancelReason)), " ")
+	b, err := a.mark(r, `UPDATE forge.builds SET cancelled_by = $2, cancel_reason = nullif($3, '')
+		WHERE id = $1 AND finished_at IS NULL AND cancelled_by IS NULL`, reason)
 	if err == nil && b.CancelledBy == "" {
-		err = wrongState(b, "it has finished already")
+		err = b.CheckCancel()
 	}
 	return http.StatusOK, b, err
 }

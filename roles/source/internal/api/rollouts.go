@@ -5,6 +5,7 @@ package api
 import (
 	"cmp"
 
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/internal/outcome"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/source/model"
@@ -19,8 +20,10 @@ type delivery struct {
 	Followed                   bool // whether the environment has processed its channel's latest promotion
 }
 
-const deliveriesSQL = `
-SELECT DISTINCT ON (e.name) forge.version_facts(e.name, made->>'version'), coalesce(p.state, ''), coalesce(p.reason, ''), coalesce(p.cancelled_by, ''),
+func deliveriesSQL() string {
+	return `
+SELECT DISTINCT ON (e.name) ` + outcome.FactsSQL("e.name", "made->>'version'") + `,
+       coalesce(p.state, ''), coalesce(p.reason, ''), coalesce(p.cancelled_by, ''),
        CASE WHEN p.state = 'Pending' THEN ` + outcome.GateSQL + ` END, coalesce(e.followed = c.name || ':' || c.seq, false)
   FROM forge.builds b CROSS JOIN jsonb_array_elements(b.releases) made
   JOIN forge.environments e ON split_part(e.name, '/', 1) = made->>'project' AND NOT e.deleted
@@ -28,6 +31,7 @@ SELECT DISTINCT ON (e.name) forge.version_facts(e.name, made->>'version'), coale
   LEFT JOIN LATERAL (SELECT * FROM forge.promotions p WHERE (p.project, p.version, p.channel) = (c.project, made->>'version', c.name)
     ORDER BY ordinal DESC LIMIT 1) p ON true
  WHERE b.id = $1 AND made->>'version' <> '' ORDER BY e.name, p.id IS NULL`
+}
 
 // rolloutsOf lists the rollouts of a build's releases. It includes the rollouts that are expected because an
 // environment follows the release's channel. No rollout is expected if the promotion failed or was cancelled.
@@ -51,7 +55,7 @@ func (d delivery) prospect() (expected bool, reason string) {
 	case d.State == "Failed":
 		return false, "its promotion has failed: " + d.Reason
 	case d.State == "Cancelled":
-		return false, "its promotion was cancelled by " + cmp.Or(d.CancelledBy, "somebody")
+		return false, "its promotion was cancelled by " + cmp.Or(access.Person(d.CancelledBy), "somebody")
 	case d.State == "Pending" && v.State == outcome.Shut:
 		return true, v.Why
 	case d.State == "Pending":

@@ -84,7 +84,7 @@ func (a API) explainRef(ctx context.Context, repo model.Repository, name, commit
 	if err := a.Store.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &rows, storedRefsSQL, repo.Name, refs) }); err != nil {
 		return e.Explanation, err
 	}
-	e.Ref = refs[0]
+	e.Ref, e.Unknown = refs[0], len(rows) == 0
 	stored, short, pushed := append(rows, storedRef{})[0], e.Ref.Short(), atForge.Commits[e.Ref]
 	if e.Ref.Pull() != 0 {
 		// For a pull request, use the commit from the database. The refs fetched here omit pull requests, which only the coordinator lists.
@@ -168,6 +168,8 @@ func (a API) explainBuild(ctx context.Context, id string) (model.Explanation, er
 		return e.say(model.CauseApproval, "the commit comes from a fork and waits for approval", "read the change, then: forgeyard build approve "+name), nil
 	case b.State == model.Releasing && access.Promotion.BlockedBy(a.View().Maintenance):
 		return e.say(model.CauseMaintenance, "maintenance forbids its promotion", "see: forgeyard cluster status"), nil
+	case b.State == model.Releasing:
+		return a.explainRelease(ctx, e)
 	case b.State != model.Running:
 		return e.say(model.CauseInProgress, cmp.Or(b.Reason, "the build is "+string(b.State)), ""), nil
 	}
@@ -176,6 +178,24 @@ func (a API) explainBuild(ctx context.Context, id string) (model.Explanation, er
 		return e.say(model.CauseNoAgent, reason, "see: forgeyard run why "+b.Run), err
 	}
 	return e.say(model.CauseInProgress, cmp.Or(reason, "its jobs are running"), "follow them: forgeyard run logs -f "+b.Run), err
+}
+
+// promotionAheadSQL selects the unfinished promotion of the channel to which a build's next release goes.
+const promotionAheadSQL = `
+SELECT p.id
+  FROM forge.builds b, LATERAL (SELECT b.plan->'releases'->jsonb_array_length(b.releases) AS spec) next
+  JOIN forge.promotions p ON (p.project, p.channel) = (spec->>'project', spec->>'promote')
+ WHERE b.id = $1 AND p.state IN ('Pending', 'Approved', 'Promoting')`
+
+// explainRelease explains a build that is releasing, and names the promotion that it waits for.
+func (a API) explainRelease(ctx context.Context, e explanation) (model.Explanation, error) {
+	var ahead []string
+	err := a.Store.Batch(ctx, func(b *pgx.Batch) { query.Column(b, &ahead, promotionAheadSQL, e.Build.ID) })
+	if len(ahead) == 0 || e.Build.Reason == "" {
+		return e.say(model.CauseInProgress, cmp.Or(e.Build.Reason, "the build is releasing"), ""), err
+	}
+	e.Promotion = ahead[0]
+	return e.say(model.CauseInProgress, e.Build.Reason, "see: forgeyard release show "+e.Promotion), err
 }
 
 // notLive returns a rollout that has failed, or else one that has not yet made the build's release live.

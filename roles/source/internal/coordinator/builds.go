@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -31,6 +32,7 @@ type build struct {
 	Reason        string
 	Approved      bool
 	CancelledBy   string
+	CancelReason  string
 	Superseded    string
 	Run           string
 	HasPlan       bool
@@ -60,9 +62,9 @@ func (b build) key() string { return "build:" + b.ID }
 func (b build) stop() *ending {
 	switch {
 	case b.CancelledBy != "" && b.State == model.Waiting:
-		return &ending{model.Declined, "declined by " + b.CancelledBy}
+		return &ending{model.Declined, "declined " + b.cancellation()}
 	case b.CancelledBy != "":
-		return &ending{model.Cancelled, "cancelled by " + b.CancelledBy}
+		return &ending{model.Cancelled, "cancelled " + b.cancellation()}
 	case b.Removed:
 		return &ending{model.Cancelled, "the repository was removed"}
 	case b.Superseded != "":
@@ -90,12 +92,13 @@ func (e *ending) Error() string { return e.reason }
 // that the previous scan returned ($2), whose workers may have been busy.
 const movableSQL = `
 SELECT b.id, b.number, b.seq, b.event, b.ref, b.commit, b.since, b.pull, b.state, b.reason, b.approved_by IS NOT NULL, coalesce(b.cancelled_by, ''),
-       b.superseded, coalesce(b.run_id, ''), b.has_plan, coordination.clock() - b.created_at,
+       coalesce(b.cancel_reason, ''), b.superseded, coalesce(b.run_id, ''), b.has_plan, coordination.clock() - b.created_at,
        coalesce(b.rerun_request, '{}') || jsonb_build_object('of', (SELECT o.run_id FROM forge.builds o WHERE o.id = b.rerun_of)),
        coalesce(b.schedule, ''), b.checked_rights,
        r.id, r.name, r.forge, r.default_branch, r.rights, r.removed_at IS NOT NULL, ` + rightsDigestSQL + `, r.forge_id
   FROM (SELECT id, ordinal, repository_id, number, seq, event, ref, commit, since, pull, state, reason, approved_by, cancelled_by, superseded, run_id,
-               plan IS NOT NULL AS has_plan, created_at, jobs_reported, rerun_of, rerun_request, schedule, checked_rights,
+               cancel_reason, plan IS NOT NULL AS has_plan, created_at, jobs_reported, rerun_of, rerun_request, schedule,
+               checked_rights,
                state = 'pending' AND (plan -> 'run' ? 'concurrency') IS TRUE AS grouped,
                row_number() OVER (PARTITION BY repository_id, state ORDER BY ordinal) = 1 AS oldest,
                row_number() OVER (PARTITION BY repository_id, state ORDER BY reason <> '', ordinal) AS nth
@@ -268,4 +271,9 @@ func (c *Coordinator) finish(ctx context.Context, g cluster.RoleGuard, b build, 
 		c.metrics.builds.WithLabelValues(string(e.state)).Inc()
 	}
 	return err
+}
+
+// cancellation says who has cancelled the build, and why.
+func (b build) cancellation() string {
+	return strings.TrimSuffix("by "+access.Person(b.CancelledBy)+": "+b.CancelReason, ": ")
 }

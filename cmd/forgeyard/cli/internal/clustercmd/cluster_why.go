@@ -31,7 +31,9 @@ func (a *app) clusterWhyCommand() *cobra.Command {
 
 func drawRoleWhy(p *shell.Painter, w diagnosis.Why) {
 	state := p.Good("active")
-	if !w.Active {
+	if w.Unknown {
+		state = p.Warn("not known to be active")
+	} else if !w.Active {
 		state = p.Bad("NOT active")
 	}
 	p.Line("role/%s is %s", w.Role.String(), state)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/runcmd"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -156,7 +157,7 @@ func buildResult(b model.Build) shell.Result {
 		}
 		event := strings.TrimSpace(string(b.Event) + " " + b.Schedule)
 		if b.RequestedBy != "" {
-			event += ", requested by " + b.RequestedBy
+			event += ", requested by " + access.Person(b.RequestedBy)
 		}
 		facts := [][2]string{{"reason", b.Reason}, {"commit", b.Title}, {"author", b.Author}, {"event", event}}
 		if pr := b.PullRequest; pr != nil {

@@ -174,6 +174,11 @@ func (a *app) buildApproveCommand() *cobra.Command {
 }
 
 func (a *app) buildCancelCommand() *cobra.Command {
-	c := a.buildVerb("cancel", "Cancel a build, or decline one that waits for approval", (*client.Client).CancelBuild)
+	var reason string
+	c := a.buildVerb("cancel", "Cancel a build, or decline one that waits for approval",
+		func(c *client.Client, ctx context.Context, id string) (model.Build, error) {
+			return c.CancelBuildBecause(ctx, id, reason)
+		})
+	c.Flags().StringVar(&reason, "reason", "", "why, for the record")
 	return shell.WaitFlags(c, "wait until the build has stopped")
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/release/model"
@@ -135,7 +136,7 @@ func (a *app) releaseShowCommand() *cobra.Command {
 func releaseResult(r model.Release) shell.Result {
 	return shell.Result{Doc: r, Names: []string{"release/" + r.Project + "/" + r.Version}, Draw: func(p *shell.Painter) {
 		p.Line("release %s %s: %d %s, %s", r.Project, r.Version, r.FileCount, shell.Plural(r.FileCount, "file"), shell.BytesText(r.Size))
-		p.Line("  created   %s by %s", Since(r.CreatedAt), r.CreatedBy)
+		p.Line("  created   %s by %s", Since(r.CreatedAt), access.Person(r.CreatedBy))
 		if r.Run != "" {
 			p.Line("  run       %s", r.Run)
 		}
@@ -200,9 +201,10 @@ func drawChannelHistory(p *shell.Painter, h model.History) {
 		if x.Seq > 0 {
 			seq = fmt.Sprint(x.Seq)
 		}
-		rows = append(rows, append(append(shell.Cells(seq, x.ID, x.Version), promotionStateCell(p, x.State)),
-			shell.Cells(string(x.Action), Since(x.RequestedAt), x.RequestedBy, strings.Join(x.ApprovedBy, ","),
-				fmt.Sprint(x.Epoch), cmp.Or(x.Reason, x.Waiting))...))
+		rows = append(rows, append(append(shell.Cells(seq, x.ID, x.Version), promotionCell(p, x)),
+			shell.Cells(string(x.Action), Since(x.RequestedAt), access.Person(x.RequestedBy),
+				access.People(x.ApprovedBy),
+				fmt.Sprint(x.Epoch), cmp.Or(x.Ending(), x.Waiting))...))
 	}
 	p.Line("")
 	p.Table([]shell.Column{{Head: "SEQ"}, {Head: "PROMOTION"}, {Head: "VERSION"}, {Head: "STATE"}, {Head: "ACTION", Drop: 1}, {Head: "REQUESTED", Drop: 2},

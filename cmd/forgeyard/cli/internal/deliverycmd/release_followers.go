@@ -16,6 +16,18 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
+// warnOfRefusals names the environments that will not deploy the version, as far as the caller may read them.
+func (a *app) warnOfRefusals(ctx context.Context, p model.Promotion) {
+	for _, name := range p.Followers() {
+		warning, _ := shell.Call(ctx, a.App, func(c *client.Client, ctx context.Context) (string, error) {
+			return envops.WarnOfRefusal(ctx, c, name, p.Version, p.Action == model.Rollback)
+		})
+		if warning != "" {
+			a.Note("warning: %s", a.Names().Prose(name, warning))
+		}
+	}
+}
+
 // awaitFollowers waits for the rollouts of a published promotion, and returns it with their outcomes. It skips the
 // environments that are stopped, or that the caller may not read.
 func (a *app) awaitFollowers(c *cobra.Command, p model.Promotion) (_ model.Promotion, failure error) {

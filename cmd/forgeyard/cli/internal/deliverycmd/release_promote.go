@@ -40,6 +40,9 @@ func (a *app) sendPromotion(c *cobra.Command, send shell.Method[model.Promotion]
 	if err != nil {
 		return err
 	}
+	if p.State != model.Cancelled && !a.Structured() {
+		a.warnOfRefusals(c.Context(), p)
+	}
 	// Another person may take days to approve, so only --wait waits for that.
 	needsOthers := len(p.ApprovedBy) < p.ApprovalsNeeded && !c.Flags().Changed("wait")
 	if !a.Waits(c) || needsOthers {
@@ -51,7 +54,7 @@ func (a *app) sendPromotion(c *cobra.Command, send shell.Method[model.Promotion]
 	var failure error
 	if p.State != model.Published {
 		failure = errNotPromoted.Because("promotion %s is %s; the channel %s/%s keeps %s",
-			p.ID, p.State, p.Project, p.Channel, cmp.Or(p.Previous, "no release"))
+			p.ID, p.Status(), p.Project, p.Channel, cmp.Or(p.Previous, "no release"))
 	} else if a.IsAttended() {
 		p, failure = a.awaitFollowers(c, p)
 	}
@@ -105,7 +108,7 @@ func (a *app) releasePromoteCommand() *cobra.Command {
 	var key, channel, expect, overwrite string
 	c := &cobra.Command{
 		Use: "promote PROJECT VERSION --to CHANNEL", Short: "Make a release the current one of a channel",
-		Args:    shell.Args(2, 2, "PROJECT VERSION --to CHANNEL"),
+		Args: shell.Args(2, 2, "PROJECT VERSION --to CHANNEL"),
 		Example: "  forgeyard release promote app 1.4.0 --to stable\n" +
 			"  forgeyard release promote app 1.4.1 --to stable --expect 1.4.0",
 		RunE: func(c *cobra.Command, given []string) error {
@@ -183,7 +186,8 @@ func (a *app) releaseRetryCommand() *cobra.Command {
 		}, err
 	}
 	return promotionFlags(a.promotionVerb("retry", "PROMOTION", request, "Finish a failed promotion with a new one",
-		"Finish a failed promotion with a new one of the same release. It is refused if the channel has moved on."), &key)
+		"Finish a failed promotion with a new one of the same release. It is refused if the channel has moved on."),
+		&key)
 }
 
 func (a *app) releaseRollbackCommand() *cobra.Command {
@@ -253,12 +257,17 @@ func promotionResult(x model.Promotion) shell.Result {
 }
 
 func drawPromotion(p *shell.Painter, x model.Promotion) {
-	p.Line("promotion %s: %s", x.ID, promotionStateCell(p, x.State))
+	var givenUpBy string
+	if x.Cancellation == "" {
+		givenUpBy = access.Person(x.CancelledBy)
+	}
+	p.Line("promotion %s: %s", x.ID, promotionCell(p, x))
 	for _, fact := range [][2]string{
 		{"channel", fmt.Sprintf("%s/%s: %s -> %s", x.Project, x.Channel, cmp.Or(x.Previous, "none"), x.Version)},
-		{"requested", fmt.Sprintf("%s by %s (%s)", Since(x.RequestedAt), x.RequestedBy, x.Action)},
-		{"approved", strings.Join(x.ApprovedBy, ", ")}, {"admitted", x.AdmittedBy}, {"cancelled", x.CancelledBy},
-		{"waits for", x.Waiting}, {"reason", x.Reason},
+		{"requested", fmt.Sprintf("%s by %s (%s)", Since(x.RequestedAt), access.Person(x.RequestedBy), x.Action)},
+		{"approved", access.People(x.ApprovedBy)}, {"admitted", x.AdmittedBy},
+		{"given up", givenUpBy},
+		{"waits for", x.Waiting}, {"reason", x.Ending()},
 	} {
 		if fact[1] != "" {
 			p.Hanging(13, "  %-9s  %s", fact[0], fact[1])
@@ -280,6 +289,10 @@ func drawPromotion(p *shell.Painter, x model.Promotion) {
 			p.Prose("%s: %s", y.Publisher, y.Detail)
 		}
 	}
+}
+
+func promotionCell(p *shell.Painter, x model.Promotion) shell.Cell {
+	return shell.Cell{Text: x.Status(), Colour: promotionStateCell(p, x.State).Colour}
 }
 
 func promotionStateCell(p *shell.Painter, s model.State) shell.Cell {

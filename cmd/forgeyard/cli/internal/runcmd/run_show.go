@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
@@ -83,7 +84,7 @@ func drawOrigin(p *shell.Painter, r model.Run) {
 		parts = append(parts, "queue "+r.Queue)
 	}
 	if r.SubmittedBy != "" {
-		parts = append(parts, "by "+r.SubmittedBy)
+		parts = append(parts, "by "+access.Person(r.SubmittedBy))
 	}
 	if source := r.Source; source != "" {
 		if !p.Wide {

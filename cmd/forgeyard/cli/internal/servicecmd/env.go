@@ -176,7 +176,7 @@ func environmentResult(e model.Environment) shell.Result {
 		if r := e.Live; r != nil && r.Action != model.Stop {
 			facts = append(facts, [2]string{
 				"live", fmt.Sprintf("%s, revision %.12s, %s by %s",
-					p.Names.Name(e.Name, r.Version), r.Revision, deliverycmd.Since(*r.FinishedAt), r.RequestedBy),
+					p.Names.Name(e.Name, r.Version), r.Revision, deliverycmd.Since(*r.FinishedAt), r.Requester()),
 			})
 		}
 		var undone []string

@@ -126,7 +126,7 @@ func (a *app) envHistoryCommand() *cobra.Command {
 					version := versionWithCommit(p.VersionCell(name, r.Version), r.Commit)
 					rows = append(rows, append([]shell.Cell{shell.Plain(r.ID), rolloutStateCell(p, r)},
 						shell.Cells(r.Purpose(), version, deliverycmd.Since(r.RequestedAt), rolloutTook(r),
-							r.RequestedBy, r.Reason)...))
+							r.Requester(), r.Reason)...))
 				}
 				if rows == nil {
 					p.Line("no rollouts yet")
@@ -172,7 +172,7 @@ func rolloutResult(r model.Rollout) shell.Result {
 		drawRolloutHeadline(p, r)
 		facts := [][2]string{{"reason", r.Reason}, {"rollout", r.ID}, {"revision", fmt.Sprintf("%.12s", r.Revision)}, {"phase", string(r.Phase)},
 			{"commit", r.Commit}, {"to", r.To}, {"snapshot", r.Snapshot},
-			{"requested", shell.Stamp(r.RequestedAt) + " by " + r.RequestedBy}, {"took", rolloutTook(r)}}
+			{"requested", shell.Stamp(r.RequestedAt) + " by " + r.Requester()}, {"took", rolloutTook(r)}}
 		if len(r.Variables) > 0 {
 			facts = append(facts, [2]string{"variables", strings.Join(r.Variables, ", ")})
 		}

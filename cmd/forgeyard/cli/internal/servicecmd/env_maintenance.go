@@ -179,7 +179,8 @@ func maintenanceFacts(e model.Environment) [][2]string {
 		end = move + " has not finished; " + advice
 	}
 	return [][2]string{
-		{"maintenance", strings.TrimSuffix("begun "+deliverycmd.Since(m.Since)+" by "+m.By+": "+m.Reason, ": ")},
+		{"maintenance", strings.TrimSuffix("begun "+deliverycmd.Since(m.Since)+" by "+access.Person(m.By)+
+			": "+m.Reason, ": ")},
 		{"allowed", strings.Join(m.Allow, ", ")},
 		{"to end it", end},
 	}

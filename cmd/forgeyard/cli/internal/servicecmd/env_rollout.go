@@ -111,7 +111,7 @@ func (a *app) envStopCommand() *cobra.Command {
 		&cobra.Command{Use: "stop ENV", Short: "Stop the service on all its hosts", Args: shell.Args(1, 1, "ENV")}, &model.RolloutRequest{})
 	request := c.RunE
 	c.RunE = withEnv(func(c *cobra.Command, name string, _ []string) error {
-		if err := a.confirmFor(c.Context(), name, yes, "the service stops on every host", "Stop "+name+"?"); err != nil {
+		if err := a.confirmStop(c.Context(), name, yes); err != nil {
 			return err
 		}
 		return request(c, []string{name})

@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/deliverycmd"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
@@ -132,7 +133,8 @@ func (a *app) listCommands(ctx context.Context, name, task string, page client.P
 		var rows [][]shell.Cell
 		for _, c := range l.Commands {
 			rows = append(rows, append([]shell.Cell{shell.Plain(c.ID), commandStateCell(p, c)},
-				shell.Cells(commandName(c), shell.Stamp(*cmp.Or(c.DueAt, &c.RequestedAt)), commandTook(c), c.Host, c.RequestedBy, commandDetail(c))...))
+				shell.Cells(commandName(c), shell.Stamp(*cmp.Or(c.DueAt, &c.RequestedAt)), commandTook(c), c.Host,
+					access.Person(c.RequestedBy), commandDetail(c))...))
 		}
 		if rows == nil {
 			p.Prose("nothing has been started yet; list the tasks with: forgeyard env tasks %s", name)
@@ -152,7 +154,8 @@ func commandResult(c model.Command) shell.Result {
 	return shell.Result{Doc: c, Names: []string{"command/" + c.ID}, Draw: func(p *shell.Painter) {
 		p.Line("%s  %s  %s", commandStateCell(p, c), c.Environment, commandName(c))
 		facts := [][2]string{{"reason", c.Reason}, {"command", c.ID}, {"version", c.Version}, {"host", c.Host},
-			{"requested", shell.Stamp(c.RequestedAt) + " by " + c.RequestedBy}, {"took", commandTook(c)}}
+			{"requested", shell.Stamp(c.RequestedAt) + " by " + access.Person(c.RequestedBy)},
+			{"took", commandTook(c)}}
 		if !c.State.Final() {
 			facts = append(facts, [2]string{"next", "its output so far: forgeyard env logs -f " + c.Environment})
 		}

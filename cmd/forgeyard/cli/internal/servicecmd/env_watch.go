@@ -235,7 +235,7 @@ func (w *watcher) judgeReplaced(ctx context.Context, e model.Environment) (done 
 		w.rollout, w.began, w.passed = *next, time.Now(), false
 		return false, "", nil
 	}
-	name, successor := w.name(r.Version), describeRollout(w.Names(), *next)+" by "+next.RequestedBy
+	name, successor := w.name(r.Version), describeRollout(w.Names(), *next)+" by "+next.Requester()
 	watch := e.Settings.Rollout.WatchTime()
 	silent := watch > 0 && slices.ContainsFunc(e.Hosts, func(h model.HostStatus) bool { return !h.Present && !slices.Contains(r.Absent, h.Name) })
 	if silent || next.FinishedAt.Sub(*r.FinishedAt) < watch {
@@ -281,7 +281,7 @@ func (w *watcher) explainFailure(ctx context.Context) error {
 	switch {
 	case reason == "":
 		message = fmt.Sprintf("%s went live, and was rolled back by %s",
-			name, cmp.Or(rollback.RequestedBy, "a later request"))
+			name, cmp.Or(rollback.Requester(), "a later request"))
 	case rollback.State == model.Live:
 		message = fmt.Sprintf("%s has failed its watch, and was rolled back to %s: %s",
 			name, cmp.Or(w.name(rollback.Version), "a stop"), reason)

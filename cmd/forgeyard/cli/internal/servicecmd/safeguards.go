@@ -64,6 +64,17 @@ func (a *app) confirmFor(ctx context.Context, environment string, yes bool, warn
 	return a.Confirm(ctx, false, warning+whereItRuns(e), question)
 }
 
+// confirmStop asks whether to stop an environment, and names those that use it.
+func (a *app) confirmStop(ctx context.Context, environment string, yes bool) error {
+	if !yes && !a.Structured() {
+		list, _ := shell.Call(ctx, a.App, (*client.Client).Environments) // confirmFor reports an error.
+		if warning := envops.WarnOfStop(list.Environments, environment); warning != "" {
+			a.Note("warning: %s", warning)
+		}
+	}
+	return a.confirmFor(ctx, environment, yes, "the service stops on every host", "Stop "+environment+"?")
+}
+
 // confirmReplacedLabels asks for confirmation if changing a label's value would leave an environment without any host.
 func (a *app) confirmReplacedLabels(ctx context.Context, host string, in model.LabelRequest) error {
 	list, err := shell.Call(ctx, a.App, (*client.Client).Environments)

@@ -91,7 +91,7 @@ func rolloutToJoin(e model.Environment, history []model.Rollout, of release.Rele
 // join says that a rollout exists already, and returns its present state.
 func join(ctx context.Context, f fleet, r model.Rollout) (model.Rollout, error) {
 	f.Out.Progress("%s has a rollout already, which %s requested at %s",
-		f.name(r.Version), r.RequestedBy, shell.Stamp(r.RequestedAt))
+		f.name(r.Version), r.Requester(), shell.Stamp(r.RequestedAt))
 	if r.Undone {
 		f.Out.Progress("that rollout was rolled back; to try it again: forgeyard env deploy %s %s --wait-for-watch",
 			f.environment, r.Version)

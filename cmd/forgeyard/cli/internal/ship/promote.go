@@ -42,7 +42,7 @@ func promote(
 	if p.State != release.Published {
 		return model.Rollout{}, errNotReached.
 			Because("the promotion of %s to %s/%s was not published; its final state is %s: %s",
-				f.name(r.Version), f.project(), channel, p.State, cmp.Or(p.Reason, "by "+p.CancelledBy)).
+				f.name(r.Version), f.project(), channel, p.Status(), cmp.Or(p.Ending(), "by "+p.CancelledBy)).
 			Hinted("see: forgeyard release show %s", p.ID)
 	}
 	f.Out.Progress("the channel %s/%s has published %s", f.project(), channel, f.name(r.Version))

@@ -22,6 +22,24 @@ addEventListener("DOMContentLoaded", () => {
   addEventListener("submit", (e) => (sent ||= e.target.method === "post"));
   addEventListener("pageshow", (e) => e.persisted && sent && location.reload());
 
+  // What was typed outlasts a new sign-in. Secrets, and the ticks and names that accept a risk, must be given again.
+  if ($("who")) {
+    const fields = () => [...document.querySelectorAll("main :is(input, textarea, select)[name]")]
+      .filter((field) => !field.matches("[type=hidden], [type=checkbox], [type=password], [data-secret], [name=typed]"));
+    const keyOf = (field) => [field.form?.id, field.name, field.type === "radio" && field.value].join();
+    const stateOf = (field) => (field.type === "radio" ? "checked" : "value");
+    const here = () => location.pathname + location.search, draft = JSON.parse(sessionStorage.getItem("draft"));
+    if (draft?.address !== here()) sessionStorage.removeItem("draft");
+    else if (draft.interrupted) for (const field of fields()) field[stateOf(field)] = draft.fields[keyOf(field)] ?? field[stateOf(field)];
+    $("who").parentNode.addEventListener("submit", () => sessionStorage.removeItem("draft"));
+    addEventListener("input", () => {
+      const typed = Object.fromEntries(fields().map((field) => [keyOf(field), field[stateOf(field)]]));
+      sessionStorage.setItem("draft", JSON.stringify({ address: here(), fields: typed }));
+    });
+  } else if (sessionStorage.getItem("draft")) {
+    sessionStorage.setItem("draft", JSON.stringify({ ...JSON.parse(sessionStorage.getItem("draft")), interrupted: true }));
+  }
+
   // "g" and then a section's key goes there; "/" goes to the search.
   let goPressed = 0;
   addEventListener("keydown", (e) => {
@@ -48,6 +66,9 @@ addEventListener("DOMContentLoaded", () => {
   }
 
   openLog();
+  // The end of a log that is still being written must be in sight, unless the visitor has returned to another place.
+  const isNewVisit = performance.getEntriesByType("navigation")[0].type === "navigate" && !location.hash;
+  if (isNewVisit) document.querySelector("#log[data-running], #log[data-tail]")?.scrollIntoView({ block: "nearest" });
   for (const [box, target] of [["nav", "[aria-current]"], [".graph", ".selected"], [".hits", ".picked"]]) {
     centre(document.querySelector(box), document.querySelector(`${box} ${target}`));
   }

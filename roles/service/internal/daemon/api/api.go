@@ -94,6 +94,8 @@ func (a API) Routes() []access.Route {
 				access.Query[string]("version", "The release; by default the live one."),
 				access.Query[int]("absent", "The number of absent hosts that may be left out."),
 				access.Query[bool]("rollback", "Plan a rollback instead."),
+				access.Query[bool]("promotion", "Only say, as a problem, why the environment would refuse the version "+
+					"if the channel that it follows published it, or with rollback, were rolled back to it."),
 			}}),
 		get(environment+"/logs", access.JSON(a.logs), logsDoc()),
 		a.logStreamRoute(environment),

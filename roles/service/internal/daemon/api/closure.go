@@ -3,6 +3,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -44,6 +45,14 @@ func (p place) refuseWhileClosed(ctx context.Context) error {
 	}
 	return model.ErrState.Because("%s is closed until the undo or the restore of %s is over",
 		nameFor(ctx, p.Name), nameFor(ctx, p.Closure.By)).Hinted("wait for that; see: forgeyard env list")
+}
+
+// blocked says why the environment accepts no rollout but a stop, or returns "".
+func (p place) blocked(ctx context.Context) string {
+	if err := cmp.Or(p.refuseDuringUndo(), p.refuseWhileClosed(ctx)); err != nil {
+		return access.Advise(err)
+	}
+	return ""
 }
 
 // takesWhileClosed reports whether a closed environment accepts a request. An application's volumes may be restored

@@ -5,6 +5,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"math"
@@ -158,7 +159,10 @@ func (a API) environment(ctx context.Context, name string) (int, model.Environme
 		return 0, model.Environment{}, err
 	}
 	doc := p.document()
-	doc.Meta = meta("Environment")
+	doc.Meta, doc.Blocked = meta("Environment"), p.blocked(ctx)
+	if refusal, isRefused := errors.AsType[*access.Fault](a.refuseToOpen(ctx, p)); isRefused {
+		doc.StaysClosed = access.Advise(refusal)
+	}
 	if p.Serves() {
 		doc.Secrets = p.Live.Revision.Service.Secrets
 	}

@@ -56,9 +56,8 @@ func (a API) beginMaintenance(w http.ResponseWriter, r *http.Request) (int, mode
 		return 0, model.Environment{}, err
 	}
 	access.Describe(r.Context(), "environment/"+p.Name, in.Reason)
-	if !p.Settings.Public() {
-		return 0, model.Environment{}, model.ErrState.Because("%s sets neither `domains` nor `listen`, so it has no visitors", p.Name).
-			Hinted("to stop its processes: forgeyard env stop %s", p.Name)
+	if err := p.Settings.CheckHasVisitors(); err != nil {
+		return 0, model.Environment{}, err
 	}
 	m := model.Maintenance{By: caller(r), Reason: in.Reason, Allow: in.Allow, RetryAfter: cmp.Or(in.RetryAfter, model.Duration(model.DefaultRetryAfter))}
 	if m.Moves = r.URL.Query().Get("moves"); m.Moves != "" && model.CheckName(m.Moves) != nil {
@@ -107,10 +106,7 @@ func (a API) endMaintenance(_ http.ResponseWriter, r *http.Request) (int, model.
 		return 0, model.Environment{}, err
 	}
 	access.Describe(r.Context(), "environment/"+p.Name, "")
-	if p.Undo != nil && p.Undo.Progress.Closed {
-		return 0, model.Environment{}, p.refuseDuringUndo()
-	}
-	if err := a.refuseDuringMove(r.Context(), p); err != nil {
+	if err := a.refuseToOpen(r.Context(), p); err != nil {
 		return 0, model.Environment{}, err
 	}
 	end := func(b *pgx.Batch) { record.QueueEndMaintenance(b, p.Name, caller(r)) }
@@ -118,6 +114,14 @@ func (a API) endMaintenance(_ http.ResponseWriter, r *http.Request) (int, model.
 		return 0, model.Environment{}, err
 	}
 	return a.replaceKept(r.Context(), p.Name, model.MaintenanceRule)
+}
+
+// refuseToOpen returns an error if an environment's maintenance cannot end now.
+func (a API) refuseToOpen(ctx context.Context, p place) error {
+	if p.Undo != nil && p.Undo.Progress.Closed {
+		return p.refuseDuringUndo()
+	}
+	return a.refuseDuringMove(ctx, p)
 }
 
 // refuseDuringMove returns an error if the end of a move's maintenance would not open the site. That maintenance is

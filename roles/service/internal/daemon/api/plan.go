@@ -23,6 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
@@ -30,6 +31,10 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 	p, err := a.find(r.Context(), nameOf(r))
 	if err != nil {
 		return 0, model.Plan{}, err
+	}
+	if q := r.URL.Query(); q.Get("promotion") == "true" {
+		plan, err := a.planPromotion(r.Context(), p, store.Text(q.Get("version"), 256), q.Get("rollback") == "true")
+		return http.StatusOK, plan, err
 	}
 	plan := model.Plan{Meta: meta("Plan"), Environment: p.Name, Policy: p.Settings.Rollout, Changes: []string{}, Problems: []string{}}
 	var badVersion error
@@ -76,8 +81,11 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 	if awaited := p.Awaited.Obstacle(p.Name); awaited != "" && back == nil {
 		plan.Problems = append(plan.Problems, awaited)
 	}
-	if access.Deployment.BlockedBy(a.View().Maintenance) {
-		plan.Problems = append(plan.Problems, "the cluster is in maintenance")
+	if err := access.Deployment.Check(a.View().Maintenance); err != nil {
+		plan.Problems = append(plan.Problems, access.Advise(err))
+	}
+	if blocked := p.blocked(r.Context()); blocked != "" {
+		plan.Problems = append(plan.Problems, blocked)
 	}
 	if fault := (*access.Fault)(nil); errors.As(err, &fault) && fault.Code == model.ErrServiceFile.Code {
 		plan.Problems = append(plan.Problems, fault.Message)

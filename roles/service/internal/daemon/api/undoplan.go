@@ -351,10 +351,12 @@ func (p place) refuseDuringUndo() error {
 	if p.Undo == nil {
 		return nil
 	}
+	by := access.Person(p.Undo.Progress.By)
 	if p.Undo.IsCoordinated() && !p.Undo.Progress.NeedsHelp() {
-		return model.ErrUndoing.Because("%s is taking %s back to %s", p.Undo.Progress.By, p.Name, p.Undo.Version).
+		return model.ErrUndoing.Because("%s is taking %s back to %s", by, p.Name, p.Undo.Version).
 			Hinted("to follow that, or with --cancel to give it up: forgeyard env undo %s", p.Name)
 	}
-	return model.ErrUndoing.Because("%s has begun to take %s back to %s, and has not finished", p.Undo.Progress.By, p.Name, p.Undo.Version).
+	return model.ErrUndoing.Because("%s has begun to take %s back to %s, and has not finished",
+		by, p.Name, p.Undo.Version).
 		Hinted("finish that first, or add --cancel to give it up: forgeyard env undo %s", p.Name)
 }

@@ -33,7 +33,7 @@ func (r *run) startAgain(ctx context.Context, g cluster.RoleGuard, e *record.Env
 	}
 	version, mayStay := h.AfterRestore(e.Live.RequestedAt)
 	var fitting []record.Rollout
-	err = fenced(func(b *pgx.Batch) { query.Structs(b, &fitting, wasLiveSQL, e.Name, version, e.Since) })
+	err = fenced(func(b *pgx.Batch) { query.Structs(b, &fitting, record.WasLiveSQL, e.Name, version, e.Since) })
 	if err != nil {
 		return err
 	}

@@ -11,7 +11,9 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/attempt"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -73,5 +75,9 @@ func (r *run) revision(
 			read()
 		})
 	}
-	return releases.Revision(ctx, e.Settings, version)
+	revision, err := releases.Revision(ctx, e.Settings, version)
+	if fault, ok := errors.AsType[*access.Fault](err); ok && errors.Is(fault, attempt.ErrFatalFile) {
+		err = fault.Because("%s (%s); %s", fault.Message, fault.Code, fault.Hint) // A refusal stores only the message.
+	}
+	return revision, err
 }

@@ -24,7 +24,7 @@ func (p admission) begin() bool {
 	for i := range p.Waiting {
 		switch r := &p.Waiting[i]; {
 		case r.AbortedBy != "":
-			p.drop(r, model.Aborted, "aborted by "+r.AbortedBy)
+			p.drop(r, model.Aborted, r.AbortReason())
 		case p.Deleted:
 			p.drop(r, model.Refused, "the environment was deleted")
 		default:

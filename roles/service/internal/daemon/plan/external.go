@@ -36,7 +36,7 @@ const (
 func (p *Planner) givenUp(r *record.Rollout) string {
 	switch {
 	case r.AbortedBy != "":
-		return "aborted by " + r.AbortedBy
+		return r.AbortReason()
 	case r.Progress.Generation != p.term.Generation:
 		return "the fleet's database was recovered while it ran"
 	case p.Deleted:

@@ -138,7 +138,7 @@ func (p *rolloutPlanner) revert(r *record.Rollout, f failure) {
 func (p *rolloutPlanner) failure(r *record.Rollout) failure {
 	switch {
 	case r.AbortedBy != "":
-		return failure{reason: "aborted by " + r.AbortedBy}
+		return failure{reason: r.AbortReason()}
 	case r.Progress.Generation != p.term.Generation:
 		return failure{reason: "the database was recovered while it ran, so its rows may be behind the hosts", blameless: true}
 	}

@@ -12,7 +12,6 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/roles/internal/attempt"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -32,7 +31,8 @@ SELECT coalesce((
            ELSE r.version = $2 AND r.state IN ('reverted', 'failed') AND NOT r.progress ? 'blameless' END
    ORDER BY r.ordinal DESC LIMIT 1), '')`
 
-const wasLiveSQL = RolloutsSQL + `
+// WasLiveSQL selects the last live rollout of the version $2 in the environment $1, after the ordinal $3.
+const WasLiveSQL = RolloutsSQL + `
  WHERE r.environment = $1 AND r.version = $2 AND r.ordinal > $3 AND r.state = 'live' AND ` + SameReleaseSQL + ` ORDER BY r.number DESC LIMIT 1`
 
 // FollowRequest returns the request for the version e.Published, which may have a Refusal. batch runs queries, and
@@ -45,7 +45,7 @@ func (e *Environment) FollowRequest(
 	var wasLive []Rollout
 	err := batch(func(b *pgx.Batch) {
 		query.Row(b, &bad, badSQL, e.Name, e.Published, e.Since)
-		query.Structs(b, &wasLive, wasLiveSQL, e.Name, e.Published, e.Since)
+		query.Structs(b, &wasLive, WasLiveSQL, e.Name, e.Published, e.Since)
 		query.Row(b, &undone, `SELECT forge.is_undone($1, $2)`, e.Name, e.Published)
 	})
 	if err != nil {
@@ -62,9 +62,6 @@ func (e *Environment) FollowRequest(
 	switch early := RequireFeature(view, wire.Needs(revision)); {
 	case errors.As(err, &fault) && fault.Status < http.StatusInternalServerError:
 		request.Revision, request.Instance, request.Version, request.Refusal = nil, "", e.Published, fault.Message
-		if errors.Is(fault, attempt.ErrFatalFile) {
-			request.Refusal += fmt.Sprintf(" (%s); %s", fault.Code, fault.Hint)
-		}
 	case err != nil:
 		return request, err
 	case e.Publication.Rollback && undone:

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/internal/promoter"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -54,7 +56,11 @@ type Rollout struct {
 	// It is read only for a waiting rollout, and for a live rollback that has no visitor.
 	LastVisitor *model.Visitor
 	Undo        *UndoPart // set if an undo that the coordinator carries out has requested the rollout
+	PromotedBy  string    // see model.Rollout
 }
+
+// AbortReason says who has aborted the rollout.
+func (r Rollout) AbortReason() string { return "aborted by " + access.Person(r.AbortedBy) }
 
 // LostVisitor reports whether a live rollout lacks the visitor that its release has had before, so that its probes
 // may never pass. Only an undo of Forgeyard 0.11.0 has started such rollouts.
@@ -151,7 +157,7 @@ SELECT r.id, r.ordinal, r.environment, coalesce(r.restore->>'action', r.action),
        CASE WHEN r.state = 'waiting' THEN forge.had_plain_probes(r.release_ordinal) ELSE false END,
        CASE WHEN r.state = 'waiting' OR (r.state, r.action) = ('live', 'rollback') AND NOT r.progress ? 'visitor'
             THEN forge.last_visitor(r.environment, r.release_ordinal) END,
-       r.undo
+       r.undo, coalesce(` + promoter.SQL + `, '')
   FROM forge.rollouts r `
 
 // Document returns the rollout as the API lists it.
@@ -161,6 +167,7 @@ func (r Rollout) Document() model.Rollout {
 		Reason: r.Progress.Reason, Absent: r.Progress.Absent, RequestedBy: r.RequestedBy, RequestedAt: r.RequestedAt,
 		AbortedBy: r.AbortedBy, FinishedAt: r.FinishedAt, Undone: r.Undone,
 		SkippedSecrets: r.Skipped, Commit: r.Commit, Backups: r.Progress.BackupsTaken(), DroppedVolumes: r.DroppedVolumes,
+		PromotedBy: r.PromotedBy,
 	}
 	if part := r.UndoPart(); part != nil {
 		doc.PartOfUndo = part.ID

@@ -44,7 +44,7 @@ func (s *step) giveUpOnFailure(rollouts ...record.Rollout) bool {
 		switch data := s.Data[name]; {
 		case hasFailed(r):
 			s.progress.Log = r.Progress.Log
-			s.giveUp(name + ": " + cmp.Or(r.Progress.Reason, "aborted by "+r.AbortedBy))
+			s.giveUp(name + ": " + cmp.Or(r.Progress.Reason, r.AbortReason()))
 		case data != nil && r.State == model.Live && data.Home.Rollout != r.ID:
 			s.giveUp(name + " was restored again meanwhile")
 		default:
