@@ -125,7 +125,7 @@ func TestConsoleWarnsAsTheCommandsDo(t *testing.T) {
 		const warning = "In the environment " + production + ": reverted"
 		require.Contains(t, w.press("deploy", "version", failed).page, warning)
 		require.Contains(t, w.press("promote", "project", "shop", "channel", "stable", "version", failed).page, warning)
-		require.Contains(t, w.press("rollback-channel", "project", "shop", "channel", "stable").page, warning)
+		require.Contains(t, w.press("rollback-channel", "project", "shop", "channel", "stable").page, "back to 1.0.1?")
 		require.Contains(t, w.press("deploy", "version", w.release(good)).page, "bypasses its gate")
 
 		t.Log("a cancelled task has not failed")

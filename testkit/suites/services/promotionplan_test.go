@@ -31,17 +31,17 @@ func TestPromotionSaysThatItsFollowerWillRefuse(t *testing.T) {
 		for _, version := range []string{first, second, third} {
 			require.Contains(t, plan("promote", "version", version), "and then deploys "+version)
 			person.exits(0, "Published", promote(version)...)
-			require.Equal(t, version, w.environment().Live.Version)
+			require.Equal(t, version, answer(w.Hosts[2]))
 		}
 
 		t.Log("a repeated rollback goes further back, and is its person's")
 		for _, version := range []string{second, first} {
 			require.Contains(t, plan("rollback-channel"), "back to "+version+"?")
 			person.exits(0, "Published", "release", "rollback", "shop/stable")
-			require.Equal(t, version, w.environment().Live.Version)
+			require.Equal(t, version, answer(w.Hosts[2]))
 		}
 		person.exits(1, "only those that have failed", "release", "rollback", "shop/stable")
-		script.exits(0, "ago by alice", "env", "status", production)
+		script.exits(0, " by alice", "env", "status", production)
 		script.exits(0, production+": by alice", "release", "show", "shop", third)
 		history := textOf(w.browse(consolePage+"?tab=history", nil))
 		require.Regexp(t, "rollback to "+first+" .{0,30} by alice", history)

@@ -5,6 +5,8 @@ package deliverycmd
 import (
 	"cmp"
 	"context"
+	"errors"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -37,20 +39,43 @@ func (a *app) awaitFollowers(c *cobra.Command, p model.Promotion) (_ model.Promo
 		ctx, cancel = context.WithTimeout(ctx, a.Timeout)
 		defer cancel()
 	}
-	shipper := ship.Shipper{API: a.App, Out: envops.Output{Progress: a.Note, Note: a.Note, Names: a.Names()}}
 	for _, name := range p.Followers() {
 		if e, err := shell.Call1(ctx, a.App, (*client.Client).Environment, name); err != nil || envops.IsStopped(e) {
 			continue
 		}
-		r, err := shipper.AwaitFollower(ctx, name, p)
-		if err == nil && r.State != service.Live {
-			err = errNotPromoted.Because("the channel has published %s, but its rollout in %s ended as %s: %s",
-				p.Version, name, r.State, r.Reason).Hinted("see: forgeyard env status %s", name)
-		}
-		failure = cmp.Or(failure, err)
+		failure = cmp.Or(failure, a.awaitFollower(ctx, name, p))
 	}
 	if now, err := shell.Call1(ctx, a.App, (*client.Client).Promotion, p.ID); err == nil {
 		p = now
 	}
+	if errors.Is(failure, context.DeadlineExceeded) {
+		failure = envops.UnknownOutcome(client.CodeLost, p.Followers()[0], "the rollout has not ended within --timeout")
+	}
 	return p, cmp.Or(c.Context().Err(), failure)
+}
+
+// awaitFollower waits until an environment's present hosts serve the version of a published promotion.
+func (a *app) awaitFollower(ctx context.Context, name string, p model.Promotion) error {
+	shipper := ship.Shipper{API: a.App, Out: envops.Output{Progress: a.Note, Note: a.Note, Names: a.Names()}}
+	r, err := shipper.AwaitFollower(ctx, name, p)
+	if err != nil {
+		return err
+	}
+	failed := errNotPromoted.Hinted("see: forgeyard env status %s", name)
+	if r.State != service.Live {
+		return failed.Because("the channel has published %s, but its rollout in %s ended as %s: %s",
+			p.Version, name, r.State, r.Reason)
+	}
+	api, err := a.Client(ctx)
+	if err != nil {
+		return err
+	}
+	isBehind := func(h service.HostStatus) bool { return h.Present && !h.Current }
+	_, err = envops.New(api, a.Note).AwaitStart(ctx, name, func(e service.Environment) bool {
+		return !slices.ContainsFunc(e.Hosts, isBehind)
+	})
+	if late, isLate := errors.AsType[*envops.UnconfirmedError](err); isLate {
+		return failed.Because("%s is live in %s, but not every host has switched to it: %v", p.Version, name, late)
+	}
+	return err
 }
