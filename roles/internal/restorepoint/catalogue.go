@@ -104,6 +104,19 @@ type Switch struct {
 	Source string    `json:"source"` // the id of the snapshot or the moment that was restored
 	// Replaced is the WAL stream of the discarded data, if the host has had one.
 	Replaced string `json:"replaced,omitempty"`
+	// ReplacedEnd is where that stream has ended, or zero if the host does not know.
+	ReplacedEnd Position `json:"replaced_end,omitempty"`
+}
+
+// wasReverted reports whether a point shows that the replaced server has run again.
+func (s Switch) wasReverted(p Point) bool {
+	if p.Kind != WAL || p.Span.Stream != s.Replaced {
+		return false
+	}
+	if s.ReplacedEnd != 0 { // The clock may have been stepped.
+		return p.Span.Last > s.ReplacedEnd
+	}
+	return p.Span.StoredUntil.After(s.Time)
 }
 
 // Expectation is the fleet's own record of its backups.

@@ -132,11 +132,7 @@ func (c Catalogue) sinceSwitch(o Origin) (points []Point, last *Switch) {
 		}
 	}
 	return slices.DeleteFunc(c.pointsOf(o), func(p Point) bool {
-		if last == nil || p.Origin.Compare(last.Origin) >= 0 {
-			return false
-		}
-		wasReverted := p.Kind == WAL && p.Span.Stream == last.Replaced && p.Span.StoredUntil.After(last.Time)
-		return !wasReverted
+		return last != nil && p.Origin.Compare(last.Origin) < 0 && !last.wasReverted(p)
 	}), last
 }
 

@@ -117,7 +117,7 @@ func TestLossAfterARestoreBringsBackTheRestoredData(t *testing.T) {
 		"early": "^early .*lost: nothing was backed up", Moment{at(-300), "wal", 110}.ID(): "^base 110-110 .*lost",
 		"gone": "^refused",
 	} {
-		c.Switches = []Switch{{numbered(4), at(10), source, "wal"}}
+		c.Switches = []Switch{{numbered(4), at(10), source, "wal", 0}}
 		require.Regexp(t, want, outcome(c, Newest()), source)
 	}
 
@@ -129,6 +129,11 @@ func TestLossAfterARestoreBringsBackTheRestoredData(t *testing.T) {
 
 	c.Points[0] = span("base", 1, 100, -600, -300, 0, 60)
 	require.Regexp(t, "^base 130-130 $", outcome(c, Newest()), "the restore was reverted")
+
+	c.Switches = []Switch{{numbered(4), at(10), "early", "wal", 130}}
+	require.Regexp(t, "^early ", outcome(c, Newest()), "the clock was set back before the restore")
+	c.Switches = []Switch{{numbered(4), at(100), "early", "wal", 120}}
+	require.Regexp(t, "^base 130-130 $", outcome(c, Newest()), "it was set back before the restore was reverted")
 }
 
 func TestRecoveryStopsIfProductionHasWrittenSinceARehearsal(t *testing.T) {

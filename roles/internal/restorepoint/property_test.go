@@ -157,7 +157,7 @@ func (s *server) restore() {
 		s.discarded[n] = true
 	}
 	maps.DeleteFunc(s.discarded, func(n int, _ bool) bool { return restored[n] })
-	switched := Switch{s.nextOrigin(), s.now, source.ID(), s.stream}
+	switched := Switch{s.nextOrigin(), s.now, source.ID(), s.stream, 0}
 	s.data, s.stream = maps.Clone(restored), ""
 	s.Switches = append(s.Switches, switched)
 	if p := source.Point; p.Kind == WAL { // Its WAL continues from the same base backup.

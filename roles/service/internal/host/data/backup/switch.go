@@ -47,6 +47,9 @@ func (l *WAL) RecordSwitch(
 		}
 	}
 	s.Origin, s.Time, s.Source, s.Replaced = origin, time.Now().UTC(), r.Source, l.shipper.State().History.ID
+	if end, isKnown := l.replacedBy(r.Rollout); isKnown && end.History == s.Replaced {
+		s.ReplacedEnd = restorepoint.Position(end.Position)
+	}
 	if err := s.Record(ctx, store); err != nil {
 		return err
 	}
