@@ -21,6 +21,7 @@ const (
 	ofTablespace, createInfo         = 5, 0x00
 	switchInfo                       = 0x40
 	commitInfo, commitPreparedInfo   = 0x00, 0x30
+	prepareInfo                      = 0x10
 	shortData, longData, origin, top = 255, 254, 253, 252
 	messageHeader                    = 24
 
@@ -73,6 +74,9 @@ func (r record) commit() (time.Time, bool) {
 	}
 	return epoch.Add(time.Duration(order.Uint64(data)) * time.Microsecond), true
 }
+
+// isPrepare reports whether a record prepares a transaction.
+func (r record) isPrepare() bool { return r.manager() == ofTransaction && r.info()&0x70 == prepareInfo }
 
 // note returns the text of a record that [Server.Mark] has written, and "" for any other.
 func (r record) note() string {

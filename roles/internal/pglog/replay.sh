@@ -6,6 +6,7 @@
 #   file NAME BLOCK COUNT  the next BLOCK * COUNT bytes are a file, which is held back
 #   cut NAME END SIZE      the held file has only zeros from END on
 #   release NAME           the server may read the held file
+#   drop NAME OLD          once the server asks for the segment NAME, it no longer needs the segment OLD
 #   folder PATH            the WAL creates a tablespace there
 #   start                  the server has what it needs to start
 #
@@ -29,6 +30,7 @@ receive() {
 		file) dd of="$spool/$1.held" bs="$2" count="$3" iflag=fullblock status=none ;;
 		cut) for size in "$2" "$3"; do dd if=/dev/null of="$spool/$1.held" bs=1 seek="$size" status=none; done ;;
 		release) chown "$owner" "$spool/$1.held" && mv "$spool/$1.held" "$spool/$1" ;;
+		drop) ln -s "$2" "$spool/$1.drop" ;;
 		folder) make_folder "$argument" ;;
 		start) return 0 ;;
 		esac || return
@@ -71,7 +73,8 @@ max_wal_senders = 0
 max_replication_slots = 200
 track_commit_timestamp = on
 restore_command = 'case %f in *.history) ;; *) until [ -e $spool/%f ] || [ -e pg_wal/%f ] || [ -e $spool/ended ]; \
-do sleep 0.02; done ;; esac; [ -e $spool/%f ] && mv $spool/%f %p'
+do sleep 0.02; done ;; esac; [ ! -L $spool/%f.drop ] || rm -f pg_wal/\$(readlink $spool/%f.drop); \
+[ -e $spool/%f ] && mv $spool/%f %p'
 recovery_end_command = 'until [ -e $spool/ended ]; do sleep 0.02; done; \
 mv $spool/postgresql.auto.conf . && rm -r $spool && echo replayed || exit 255'
 $4

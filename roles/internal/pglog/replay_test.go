@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -271,5 +272,36 @@ func TestCollationSurvivesAReplayAndTellsDatabasesApart(t *testing.T) {
 		require.Equal(t, original, collationOf(restored, "postgres"))
 		require.NotEqual(t, original, collationOf(restored, "words"))
 		require.NotEmpty(t, collationOf(restored, "latin"))
+	})
+}
+
+func TestReplayDeletesOnlyTheSegmentsThatItNoLongerNeeds(t *testing.T) {
+	sample.Long(t)
+	onEachServer(t, func(t *testing.T, s *site) {
+		s.exec("ALTER SYSTEM SET max_prepared_transactions = 10")
+		require.NoError(t, s.pg.Kill())
+		s.start()
+		for _, statement := range []string{"SELECT", "PREPARE TRANSACTION 'late'"} {
+			s.exec("BEGIN", "INSERT INTO orders SELECT 0 WHERE false", statement)
+			for range 5 {
+				s.order()
+				s.exec("SELECT pg_switch_wal()")
+			}
+		}
+		p, err := s.choose(s.flush())
+		require.NoError(t, err)
+		restored := s.extract(p.Base.ID)
+		r := restored.replayer(s.history)
+		run, orders := r.Run, new(bytes.Buffer)
+		r.Run = func(ctx context.Context, argv []string, input io.Reader, output, errs io.Writer) error {
+			return run(ctx, argv, io.TeeReader(input, orders), output, errs)
+		}
+		require.NoError(t, p.Replay(t.Context(), r, func(_ context.Context, replay Replay) error {
+			require.Len(t, replay.Warnings(""), 1)
+			return nil
+		}))
+		require.True(t, bytes.Contains(orders.Bytes(), []byte("drop 0000")))
+		restored.start()
+		restored.requireOrders(10)
 	})
 }

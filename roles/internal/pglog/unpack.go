@@ -152,7 +152,9 @@ type unpacker struct {
 	added    int      // the number of parts
 	released Position // the start of the first segment that is held back
 
-	replay Replay
+	replay      Replay
+	lastCommit  Position // the start of its record
+	hasPrepared bool     // whether a transaction has been prepared
 	// notes and folders are those that follow the last commit. The folders are those of new tablespaces.
 	notes, folders []string
 	needed         []string // the folders that precede it, until they are sent
@@ -253,6 +255,10 @@ func (u *unpacker) release() error {
 	u.needed = nil
 	size := u.history.SegmentSize
 	for ; u.released+size <= min(u.replay.End, u.start+size); u.released += size {
+		// The server reads these records again: those of the base backup, the last one, and prepared transactions.
+		if next := u.released; next > u.label.end+2*size && next-size <= u.lastCommit && !u.hasPrepared {
+			_ = u.order("drop %s %s", u.nameOf(next), u.nameOf(next-2*size))
+		}
 		_ = u.order("release %s", u.nameOf(u.released))
 	}
 	return u.out.Flush()
@@ -264,6 +270,7 @@ func (u *unpacker) visit(r record) {
 	} else if folder != "" {
 		u.folders = append(u.folders, folder)
 	}
+	u.hasPrepared = u.hasPrepared || r.isPrepare()
 	if note := r.note(); note != "" {
 		u.notes = append(u.notes, note)
 	}
@@ -276,7 +283,7 @@ func (u *unpacker) visit(r record) {
 		u.passed = true
 		return
 	}
-	u.replay.LastCommit, u.replay.End = at, max(r.end, u.label.end)
+	u.lastCommit, u.replay.LastCommit, u.replay.End = r.start, at, max(r.end, u.label.end)
 	u.needed, u.folders = append(u.needed, u.folders...), nil
 	u.replay.Notes, u.notes = append(u.replay.Notes, u.notes...), nil
 }

@@ -30,6 +30,9 @@ type attachment struct {
 // slowCaller is how long the keeper waits for the caller to read a finished command's remaining output.
 const slowCaller = 5 * time.Minute
 
+// bulkBytes is how much of a bulk input is passed on at once.
+const bulkBytes = 1 << 20
+
 // hasBulkInput reports whether a command's container reads its input from a named pipe.
 func hasBulkInput(c process.Command) bool {
 	return c.Image != nil && c.Attached != nil && c.Attached.Bulk
@@ -46,6 +49,7 @@ func openNamedPipe(path string) (r, w *os.File, err error) {
 	if w, err = os.OpenFile(path, os.O_WRONLY, 0); err != nil {
 		return nil, nil, errors.Join(err, r.Close())
 	}
+	widenPipe(w)
 	return r, w, nil
 }
 
@@ -69,7 +73,11 @@ func attach(c process.Command, user *syscall.Credential, pipe string) (a *attach
 		_ = a.theirs.Chown(int(user.Uid), int(user.Gid))
 	}
 	go func() { // this goroutine stops when the command exits, because Input is closed then
-		_, _ = io.Copy(a.ours, a.Input)
+		if a.named { // The wrapper hides ReadFrom, which would use a small buffer.
+			_, _ = io.CopyBuffer(struct{ io.Writer }{a.ours}, a.Input, make([]byte, bulkBytes))
+		} else {
+			_, _ = io.Copy(a.ours, a.Input)
+		}
 		if a.Terminal == nil {
 			_ = a.ours.Close()
 		} else {

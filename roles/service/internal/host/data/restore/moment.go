@@ -65,12 +65,8 @@ func (r *Restores) fetchMoment(ctx context.Context, o wire.Rollout, p *Replaceme
 		if err := r.repositories.RecordRestore(settings, o.ID, m.Descent); err != nil {
 			return err
 		}
-		var notes []string
-		err := staging.WriteSynced(string(s.Folder), func() (err error) {
-			moment := scratch.Moment{Choice: m, Unlogged: r.unloggedRows(o, m)}
-			notes, err = layMoment(ctx, s, repo, moment, p, r.serverReader(o, p.choice, running))
-			return err
-		})
+		moment := scratch.Moment{Choice: m, Unlogged: r.unloggedRows(o, m)}
+		notes, err := layMoment(ctx, s, repo, moment, p, r.serverReader(o, p.choice, running))
 		if err != nil || m.InFleet != nil {
 			return err
 		}

@@ -24,6 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/staging"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/volumes"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -98,7 +99,10 @@ func (s Server) downloadBase(
 ) (facts repository.BaseFacts, err error) {
 	download := s.Folder.Restoring(baseDownload)
 	s.Note("downloading the base %s", m.Stored.ShortID())
-	if err := s.repositories.Download(ctx, repo, m.Stored.ID, download); err != nil {
+	err = staging.WriteSynced(string(s.Folder), func() error {
+		return s.repositories.Download(ctx, repo, m.Stored.ID, download)
+	})
+	if err != nil {
 		return facts, BaseFailure{err}
 	}
 	if _, err := volumes.CheckFetched(download); err != nil {
@@ -145,7 +149,8 @@ func (s Server) replay(ctx context.Context, m Moment, facts repository.BaseFacts
 		if result.History = facts.History; m.Prepare == nil {
 			return nil
 		}
-		return m.Prepare(ctx, result.Snapshot)
+		// A sync during the replay would also write the WAL, which is deleted soon.
+		return staging.WriteSynced(string(s.Folder), func() error { return m.Prepare(ctx, result.Snapshot) })
 	})
 	return result, err
 }
