@@ -27,6 +27,8 @@ const (
 
 	// keptBytes is how much of a record is read. A note fits into it, and so does the path of a tablespace.
 	keptBytes = 1100
+	// keptOfTransaction is that for the end of a transaction, which lists its savepoints and files.
+	keptOfTransaction = 64 << 20
 )
 
 var (
@@ -46,6 +48,15 @@ type record struct {
 func (r record) previous() Position { return Position(order.Uint64(r.head[8:])) }
 func (r record) info() byte         { return r.head[16] }
 func (r record) manager() byte      { return r.head[17] }
+
+// keep adds the next bytes of a record to its head, as far as they are needed.
+func (r *record) keep(next []byte) {
+	n := min(len(next), max(0, keptBytes-len(r.head)))
+	r.head = append(r.head, next[:n]...)
+	if n < len(next) && r.manager() == ofTransaction && len(r.head) < keptOfTransaction {
+		r.head = append(r.head, next[n:]...)
+	}
+}
 
 // data returns the start of the main data of a record that refers to no block.
 func (r record) data() []byte {
@@ -109,6 +120,7 @@ type scanner struct {
 	current record // its start is 0 if it began before the first segment
 	missing int    // the bytes that current still lacks
 	last    Position
+	magic   uint16 // tells the version of the last page
 }
 
 // scan reads the segment that begins at a position. Only the last one may be incomplete.
@@ -128,7 +140,7 @@ func (s *scanner) scanPage(start Position, page []byte) (switched bool, err erro
 	if Position(order.Uint64(page[8:])) != start {
 		return false, fmt.Errorf("%w: it has another page at %s", ErrDamaged, start)
 	}
-	if flags&isLongPage != 0 {
+	if s.magic = order.Uint16(page); flags&isLongPage != 0 {
 		at = longHeader
 	}
 	if flags&continuesRecord == 0 { // A crash may have left the last record unfinished.
@@ -147,7 +159,7 @@ func (s *scanner) scanPage(start Position, page []byte) (switched bool, err erro
 			}
 		}
 		n := min(s.missing, len(page)-at)
-		s.current.head = append(s.current.head, page[at:at+min(n, keptBytes-len(s.current.head))]...)
+		s.current.keep(page[at : at+n])
 		s.missing -= n
 		at = (at + n + 7) &^ 7
 		if s.missing > 0 || s.current.start == 0 {

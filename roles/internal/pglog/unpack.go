@@ -71,7 +71,8 @@ func (p Plan) unpack(ctx context.Context, r Replayer, out *bufio.Writer) (Replay
 	} else if err != nil {
 		return Replay{}, err
 	}
-	u := unpacker{Plan: p, history: r.History, out: out, start: p.label.start, released: p.label.start}
+	u := unpacker{Plan: p, history: r.History, out: out, released: p.label.start}
+	u.segments = assembler{size: r.History.SegmentSize, start: p.label.start, use: u.finishSegment}
 	u.scanner.visit, u.replay.End, u.isShared = u.visit, p.label.end, r.Server.Shared
 	u.send("backup_label", label)
 	if err = u.sendHistory(ctx); err == nil {
@@ -81,7 +82,7 @@ func (p Plan) unpack(ctx context.Context, r Replayer, out *bufio.Writer) (Replay
 		err = p.download(ctx, r.History.Key, u.add)
 	}
 	if err == nil {
-		err = u.finishSegment()
+		err = u.segments.flush()
 	}
 	if errors.Is(err, ErrDamaged) {
 		return Replay{}, u.locate(err)
@@ -138,7 +139,38 @@ func (p Plan) download(ctx context.Context, key string, add func(part, []byte) e
 	return nil
 }
 
-// unpacker assembles the pieces into segments, and finds the last commit of the target. It holds back each segment
+// assembler joins consecutive pieces into segments.
+type assembler struct {
+	size, start Position // of segment
+	segment     []byte
+	use         func(start Position, segment []byte) error
+}
+
+func (a *assembler) add(piece part, content []byte) error {
+	content = content[a.start+Position(len(a.segment))-piece.start : piece.until-piece.start]
+	for len(content) > 0 {
+		n := min(len(content), int(a.size)-len(a.segment))
+		if a.segment, content = append(a.segment, content[:n]...), content[n:]; len(a.segment) < int(a.size) {
+			break
+		}
+		if err := a.flush(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// flush passes on the present segment, even if it is incomplete.
+func (a *assembler) flush() error {
+	start, segment := a.start, a.segment
+	if len(segment) == 0 {
+		return nil
+	}
+	a.start, a.segment = start+a.size, segment[:0]
+	return a.use(start, segment)
+}
+
+// unpacker passes on the segments of a plan, and finds the last commit of the target. It holds back each segment
 // until it knows that the replay needs all of it.
 type unpacker struct {
 	Plan
@@ -147,8 +179,7 @@ type unpacker struct {
 	out      *bufio.Writer // keeps its first error
 	scanner  scanner
 
-	start    Position // of segment
-	segment  []byte
+	segments assembler
 	added    int      // the number of parts
 	released Position // the start of the first segment that is held back
 
@@ -211,41 +242,27 @@ func (u *unpacker) add(piece part, content []byte) error {
 	if piece.timeline > u.lineage.at(piece.start).timeline {
 		return fmt.Errorf("%w: the start of the timeline %d is missing", ErrDamaged, piece.timeline)
 	}
-	content = content[u.start+Position(len(u.segment))-piece.start : piece.until-piece.start]
-	for len(content) > 0 {
-		n := min(len(content), int(u.history.SegmentSize)-len(u.segment))
-		u.segment, content = append(u.segment, content[:n]...), content[n:]
-		if len(u.segment) < int(u.history.SegmentSize) {
-			break
-		}
-		if err := u.finishSegment(); err != nil {
-			return err
-		}
+	if err := u.segments.add(piece, content); err != nil {
+		return err
 	}
 	u.added++
 	return nil
 }
 
-func (u *unpacker) finishSegment() error {
-	if len(u.segment) == 0 {
+func (u *unpacker) finishSegment(start Position, segment []byte) error {
+	if u.passed {
 		return nil
 	}
-	if !u.passed {
-		if err := u.scanner.scan(u.start, u.segment); err != nil {
-			u.added = len(u.parts) // No single piece is to blame.
-			return err
-		}
-		u.hold(u.nameOf(u.start), append(u.segment, make([]byte, int(u.history.SegmentSize)-len(u.segment))...))
-		if err := u.release(); err != nil {
-			return err
-		}
+	if err := u.scanner.scan(start, segment); err != nil {
+		u.added = len(u.parts) // No single piece is to blame.
+		return err
 	}
-	u.start, u.segment = u.start+u.history.SegmentSize, u.segment[:0]
-	return nil
+	u.hold(u.nameOf(start), append(segment, make([]byte, int(u.history.SegmentSize)-len(segment))...))
+	return u.release(start + u.history.SegmentSize)
 }
 
-// release lets the server read the segments that end before the last commit does.
-func (u *unpacker) release() error {
+// release lets the server read the segments that end before the last commit does, and have been sent.
+func (u *unpacker) release(sent Position) error {
 	for _, folder := range u.needed {
 		if u.isShared || strings.Contains(folder, "\n") {
 			return Unreplayable{fmt.Errorf("the WAL creates a tablespace in %q, which a replay cannot have", folder)}
@@ -254,7 +271,7 @@ func (u *unpacker) release() error {
 	}
 	u.needed = nil
 	size := u.history.SegmentSize
-	for ; u.released+size <= min(u.replay.End, u.start+size); u.released += size {
+	for ; u.released+size <= min(u.replay.End, sent); u.released += size {
 		// The server reads these records again: those of the base backup, the last one, and prepared transactions.
 		if next := u.released; next > u.label.end+2*size && next-size <= u.lastCommit && !u.hasPrepared {
 			_ = u.order("drop %s %s", u.nameOf(next), u.nameOf(next-2*size))

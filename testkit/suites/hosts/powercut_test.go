@@ -71,6 +71,7 @@ func (s *oneServer) repairDeletion() {
 	s.run(psql + "'DELETE FROM orders'; " + psql + "'INSERT INTO orders VALUES (8)'")
 	makeCopy := regexp.MustCompile("first run `(.+?)`, and then `(.+?)`").FindStringSubmatch(s.page("bad-day"))
 	s.run(makeCopy[1] + "\n" + makeCopy[2])
-	s.run(strings.Replace(s.manual("bad-day", "Deleted data", "sh"), "14:39", moment, 1))
+	s.run(strings.Replace(s.manual("bad-day", "Deleted data", "sh"),
+		"--before 0/4A062E8", "--at '"+moment+"'", 1))
 	require.Subset(s.t, strings.Fields(s.run(psql+"'TABLE orders' 2>/dev/null")), []string{"1", "7", "8"})
 }

@@ -130,7 +130,7 @@ func TestContinuousBackupGuideWorksAsWritten(t *testing.T) {
 
 		t.Log("a wrong DELETE is repaired through a copy, and no later order is lost")
 		m.setStaging()
-		names := strings.NewReplacer("db/", "shop/", "14:39", before)
+		names := strings.NewReplacer("db/", "shop/", "--before 0/4A062E8", "--at '"+before+"'")
 		t.Log(m.sh(names.Replace(section(t, "bad-day.md", "Deleted data"))))
 		require.Equal(t, "1 2 3", m.orders())
 

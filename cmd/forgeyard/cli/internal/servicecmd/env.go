@@ -29,7 +29,8 @@ func (a *app) envCommand(read VariablesReader, readSecret SecretReader) *cobra.C
 		a.envRollbackCommand(), a.envUndoCommand(), a.envRestartCommand(), a.envVarCommand(read, readSecret), a.envStopCommand(), a.envMaintenanceCommand())
 	shell.Add(c, "Run a command:", a.envExecCommand(), a.envTasksCommand())
 	shell.Add(c, "Protect its data:", a.envBackupCommand(read), a.envRestoreCommand(), a.envMoveCommand(), a.envHomeCommand())
-	shell.Add(c, "Look:", a.envListCommand(), a.envStatusCommand(), a.envHistoryCommand(), a.envReceiptCommand(), a.envServiceCommand(), a.envLogsCommand())
+	shell.Add(c, "Look:", a.envListCommand(), a.envStatusCommand(), a.envHistoryCommand(), a.envReceiptCommand(),
+		a.envServiceCommand(), a.envLogsCommand(), a.envChangesCommand())
 	return c
 }
 

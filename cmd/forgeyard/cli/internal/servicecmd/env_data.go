@@ -180,7 +180,7 @@ func (a *app) envRestoreCommand() *cobra.Command {
 	var in model.RestoreRequest
 	var flags restoreFlags
 	var yes, skipBackup, dryRun bool
-	var at string
+	var at, before string
 	c := &cobra.Command{
 		Use: "restore ENV [SNAPSHOT]", Short: "Replace the volumes by a backup, also on another host", Args: shell.Args(1, 2, "ENV [SNAPSHOT]"),
 		Long: "Fill new volumes from a snapshot, by default the newest, while the service runs. Then start the " +
@@ -193,11 +193,14 @@ func (a *app) envRestoreCommand() *cobra.Command {
 			"  forgeyard env restore db/production --at '2027-01-05 14:39:20'\n" +
 			"  forgeyard env restore db/staging --from db/production --at 14:39",
 		RunE: withEnv(func(c *cobra.Command, name string, snapshot []string) error {
-			if err := refuseEmpty(c, "to", "from", "version", "at"); err != nil {
+			if err := refuseEmpty(c, "to", "from", "version", "at", "before"); err != nil {
 				return err
 			}
 			in.Snapshot, in.To = shell.First(snapshot), hostName(in.To)
 			if err := setMoment(&in, at); err != nil {
+				return err
+			}
+			if err := a.setBefore(c.Context(), name, &in, before); err != nil {
 				return err
 			}
 			if err := in.Validate(); err != nil {
@@ -239,6 +242,7 @@ func (a *app) envRestoreCommand() *cobra.Command {
 	c.Flags().StringVar(&in.To, "to", "", "restore on this `host`, which then holds the data (default: the host that holds it now)")
 	c.Flags().StringVar(&at, "at", "",
 		"restore the data as it was at this `time`; its zone defaults to this computer's, and its date to today")
+	c.Flags().StringVar(&before, "before", "", "restore the data as it was just before this `commit` of env changes")
 	c.Flags().StringVar(&in.From, "from", "", "take the backup of this `environment`")
 	c.Flags().StringVar(&in.Version, "version", "", "start this release (default: the one that is live or was live last, or else that of --from)")
 	c.Flags().BoolVar(&in.IfEmpty, "if-empty", false,

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"os/signal"
@@ -79,6 +80,7 @@ type session struct {
 	api *client.Client
 	model.Command
 	muchInput *atomic.Bool // set once the input is large enough to be sent in bulk transfers
+	out, errs io.Writer
 }
 
 func (a *app) attach(ctx context.Context, command model.Command, in model.ExecRequest) error {
@@ -86,7 +88,7 @@ func (a *app) attach(ctx context.Context, command model.Command, in model.ExecRe
 	if err != nil {
 		return err
 	}
-	s := session{a, api, command, new(atomic.Bool)}
+	s := session{a, api, command, new(atomic.Bool), a.IO.Out, a.IO.Err}
 	var interrupts <-chan os.Signal
 	if a.IO.Interrupts != nil { // interrupts now go to the remote command, and no longer cancel this one
 		var stop func()
@@ -206,9 +208,9 @@ func (s session) send(ctx context.Context, in model.CommandInput) error {
 }
 
 func (s session) write(chunk model.Chunk) error {
-	to := s.IO.Out
+	to := s.out
 	if chunk.Stderr {
-		to = s.IO.Err
+		to = s.errs
 	}
 	_, err := to.Write(chunk.Data)
 	if errors.Is(err, syscall.EPIPE) {

@@ -44,6 +44,9 @@ func (f Folder) Restic(name ...string) string { return f.path("restic", filepath
 // Log returns the file that names the history of a PostgreSQL's log, and has its key.
 func (f Folder) Log() string { return f.Restic("log.json") }
 
+// Relations returns the file that names the tables of that log.
+func (f Folder) Relations() string { return f.Restic("relations.json") }
+
 // BaseName is the folder, relative to a Folder, in which a base of that log has its key.
 const BaseName = "restic/log"
 

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -45,6 +46,8 @@ type Runner interface {
 // taking a backup, for checking the restic repository, and for a drill.
 type Backups interface {
 	Run(ctx context.Context, job BackupJob) (*wire.BackupResult, error)
+	// Changes answers the command of model.ChangesRequest.
+	Changes(ctx context.Context, rev model.Revision, r model.ChangesRequest) (model.ChangeList, error)
 }
 
 // Skipped is the error of a drill that has shown nothing about the backup. It is the reason.
@@ -210,8 +213,13 @@ func (s *Set) run(id string, g wire.ClaimedCommand, rev model.Revision, stopped 
 		err = s.cfg.Stage(ctx, rev)
 	}
 	var backup *wire.BackupResult
-	switch {
+	switch request, asksForChanges := model.ChangesRequestOf(g.Run); {
 	case err != nil:
+	case asksForChanges && g.Task == "":
+		var list model.ChangeList
+		if list, err = s.cfg.Backups.Changes(ctx, rev, request); err == nil {
+			err = json.NewEncoder(c.Attached.Output).Encode(list)
+		}
 	case g.Repository != nil:
 		backup, err = s.cfg.Backups.Run(ctx, BackupJob{Task: g.Task, Repository: *g.Repository, Revision: rev, Stopped: stopped, Until: c.Until, Log: log})
 	default:

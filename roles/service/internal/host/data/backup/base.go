@@ -79,6 +79,7 @@ func (b *Backups) runBase(
 // withLogResult adds what a task has found to its result, unless the log has no base.
 func (b *Backups) withLogResult(ctx context.Context, r *wire.BackupResult, found wire.LogResult) *wire.BackupResult {
 	if shipment, err := b.wal.Running(); err == nil {
+		b.wal.LearnRelations(ctx)
 		found.Unlogged, _ = shipment.Server().Unlogged(ctx)       // A restore point and a replay ask again.
 		found.Settings, _ = shipment.Server().SettingsDigest(ctx) // The next backup asks again.
 		found.Unlogged, r.Log = found.Unlogged[:min(len(found.Unlogged), wire.MaxUnlogged)], &found
@@ -206,6 +207,7 @@ func (b *Backups) markPoint(ctx context.Context, job tasks.BackupJob) (*wire.Bac
 	if len(tables) > 0 {
 		return nil, fmt.Errorf("the log lacks the rows of the unlogged table %s", tables[0])
 	}
+	b.wal.LearnRelations(ctx) // The migration may drop a new table.
 	target, err := Mark(ctx, shipment, job.Repository.Note)
 	if err != nil {
 		return nil, err

@@ -38,6 +38,8 @@ type WAL struct {
 	shipper *pglog.Shipper
 	hasSlot atomic.Bool // whether log.json exists, which it does until the last slot is dropped
 
+	learning sync.Mutex // held while the file of the relations is used
+
 	stored string        // the repository of the history that was loaded or last ordered
 	source *pglog.Source // that of the last instance that has served
 	dueAt  time.Time
