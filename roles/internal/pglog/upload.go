@@ -54,6 +54,14 @@ func (s *stream) store(ctx context.Context, hangUp func()) error {
 	defer late.Stop()
 	connected := time.AfterFunc(hangUpAfter, hangUp)
 	began := time.Now()
+	// A status that is current counts the time of a quiet server as safe. A failure must not take that back.
+	if quietUntil := began.Add(-pieceEvery); s.pieceAt.Before(quietUntil.Add(-pieceEvery)) {
+		s.update(func(status *Status) {
+			if status.Current && quietUntil.After(status.SafeUntil) {
+				status.SafeUntil = quietUntil
+			}
+		})
+	}
 	piece := object{start: s.tail.end, end: s.received(), time: cmp.Or(s.completeAt, noTime), timeline: s.tail.timeline}
 	err := s.upload(ctx, piece)
 	hasHungUp, took := !connected.Stop(), time.Since(began)

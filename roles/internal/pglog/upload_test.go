@@ -85,3 +85,21 @@ func TestPiecesAreLargeOnlyDuringABurst(t *testing.T) {
 	require.EqualValues(t, maxPiece, limit)
 	require.EqualValues(t, firstPiece, limit.after(100, time.Second))
 }
+
+func TestSafeTimeOfAQuietServerDoesNotGoBackWhenTheBucketStops(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := &Receiver{History: History{SegmentSize: 1 << 30}, Changed: func() {}}
+		s := stream{Receiver: r, tail: new(tail), limit: new(pieceLimit), shelf: shelf{store: uplink{rate: 1 << 20}}}
+		s.completeAt = time.Now()
+		require.NoError(t, s.store(t.Context(), func() {}))
+		require.True(t, r.Status().Current)
+
+		time.Sleep(markEvery)
+		stopped := time.Now()
+		s.shelf.store, s.completeAt = uplink{}, stopped
+		for range 2 {
+			require.ErrorIs(t, s.store(t.Context(), func() {}), errSilentBucket)
+			require.WithinRange(t, r.Status().SafeUntil, stopped.Add(-pieceEvery), stopped)
+		}
+	})
+}
