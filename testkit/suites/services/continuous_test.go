@@ -153,7 +153,8 @@ func TestContinuousBackupGuideWorksAsWritten(t *testing.T) {
 			"SELECT lpad(upper(to_hex((pg_current_wal_flush_lsn() - '0/0')::bigint)), 16, '0')")
 		m.await("they are stored unasked", func() bool {
 			for _, name := range m.pieces() {
-				if filepath.Base(name) >= position && !strings.Contains(name, "/"+discarded.History+"/") {
+				isPiece := filepath.Base(filepath.Dir(name)) == "log" // and not the record of the restore
+				if isPiece && filepath.Base(name) >= position && !strings.Contains(name, "/"+discarded.History+"/") {
 					return true
 				}
 			}
