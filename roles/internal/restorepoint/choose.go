@@ -48,7 +48,7 @@ func (c Catalogue) choose(t Target) (Source, error) {
 		if err != nil {
 			return Source{}, err
 		}
-		return atTime(c.pointsOf(own), t.Moment.Time)
+		return c.atTimeOrLoss(c.pointsOf(own), t.Moment.Time)
 	}
 	if c.Unreadable != nil {
 		return Source{}, fmt.Errorf("a snapshot cannot be read, and it may be the newest (%w)", c.Unreadable)

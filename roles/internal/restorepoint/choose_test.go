@@ -136,6 +136,18 @@ func TestLossAfterARestoreBringsBackTheRestoredData(t *testing.T) {
 	require.Regexp(t, "^base 130-130 $", outcome(c, Newest()), "it was set back before the restore was reverted")
 }
 
+func TestTimeBetweenALossAndItsRestoreTakesTheEndOfTheWAL(t *testing.T) {
+	c := recovered(span("base", 1, 100, -600, -300, 0))
+	require.Regexp(t, "^refused: the stored WAL ends", outcome(c, At(at(20))), "the server may still have commits")
+
+	c.Switches = []Switch{{Origin: numbered(4), Time: at(90), Source: Moment{at(0), "wal", 118}.ID()}}
+	require.Regexp(t, "^base 110-120 .*the server was lost", outcome(c, At(at(20))))
+	require.Regexp(t, "^refused", outcome(c, At(at(91))))
+
+	c.Switches[0].Source = Moment{at(-300), "wal", 110}.ID()
+	require.Regexp(t, "^refused", outcome(c, At(at(20))), "that restore has not taken the end")
+}
+
 func TestRecoveryStopsIfProductionHasWrittenSinceARehearsal(t *testing.T) {
 	rehearsal := Origin{Fleet: "ours", Generation: 2, History: 7, Number: 1, After: Places{numbered(2).Place()}}
 	rehearsal.Branched = at(0)

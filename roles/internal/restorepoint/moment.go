@@ -38,6 +38,29 @@ func (c Catalogue) atPosition(m Moment) (Source, error) {
 	return Source{}, unreachable(spans, c.pointsOf(c.recorded()), m.Time)
 }
 
+var errRestoredFromEnd = errors.New("the server was lost, and its data came back from the end of its WAL")
+
+// atTimeOrLoss is like atTime. It also takes a time between the end of a WAL and a restore of that end, because the
+// status offers an idle server's moments before the WAL confirms them.
+func (c Catalogue) atTimeOrLoss(points []Point, at time.Time) (Source, error) {
+	source, err := atTime(points, at)
+	refusal, _ := errors.AsType[Unreachable](err)
+	if refusal.EndsAt.IsZero() {
+		return source, err
+	}
+	end, unreachable := atTime(points, refusal.EndsAt)
+	continuesEnd := func(s Switch) bool {
+		restored, _ := ParseMoment(s.Source)
+		isOfEnd := restored.History == end.Point.Span.Stream && !restored.Time.Before(end.Time())
+		return isOfEnd && at.Before(s.Time) && !s.wasReverted(end.Point)
+	}
+	if unreachable != nil || !slices.ContainsFunc(c.Switches, continuesEnd) {
+		return source, err
+	}
+	end.Loss = errRestoredFromEnd
+	return end, nil
+}
+
 // atTime takes a moment of the WAL. Files have no WAL, so they get the last snapshot before that time.
 func atTime(points []Point, at time.Time) (Source, error) {
 	source, err := inWAL(points, at)
