@@ -45,6 +45,7 @@ func (u uplink) List(ctx context.Context, _, _ string) iter.Seq2[string, error] 
 
 // burst uploads a backlog that cannot be compressed for a time. It returns the stored bytes, and the first error.
 func burst(t *testing.T, link uplink, limit pieceLimit, length time.Duration) (stored Position, first error) {
+	//lint:ignore SA1019 a history has such a key
 	identity, err := age.GenerateX25519Identity()
 	require.NoError(t, err)
 	r := &Receiver{History: History{Key: identity.String(), SegmentSize: 1 << 30}, Changed: func() {}}
