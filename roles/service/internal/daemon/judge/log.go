@@ -5,10 +5,12 @@ package judge
 import (
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// logPatience is how long the log may be behind before that is a problem. Its notification follows a minute later.
+// logPatience is how long the log may be behind before that is an alarm. Its notification follows a minute later.
 const logPatience = 4 * time.Minute
 
 // judgeLog reports a log that stays behind, a slot that does not advance, and a base that has failed. An absent home
@@ -19,8 +21,16 @@ func (p Place) judgeLog(j *Judgement) {
 		return
 	}
 	problem := Problem{Code: CodeNoBackup, Topic: TopicBackup}
+	isBehindFor := func(d time.Duration) bool {
+		return !report.BehindSince.IsZero() && p.Now.Sub(report.BehindSince) >= d
+	}
+	_, awaitsBase := restorepoint.OpenGap(report.Gaps, report.History)
+	hasStalled := report.History != "" && report.Problem != "" && !awaitsBase && isBehindFor(wire.MaxLogLoss)
 	switch {
-	case !report.BehindSince.IsZero() && p.Now.Sub(report.BehindSince) >= logPatience:
+	case isBehindFor(logPatience), hasStalled:
+		if !isBehindFor(logPatience) { // The status shows it at once, and only the alarm waits.
+			problem.Topic, problem.Recent = "", true
+		}
 		stamp := func(t time.Time) string { return t.UTC().Format(time.DateTime + " UTC") }
 		problem.About, problem.Detail = "log", "the continuous backup is "+p.LogStatus(p.Environment).Summary(stamp)
 		problem.Fix = "fix the cause; the log then catches up by itself"

@@ -113,8 +113,14 @@ func TestLogRaisesAnAlarmOnceItStaysBehind(t *testing.T) {
 		loggedPlace(now, report).judgeLog(&j)
 		return j.Problems
 	}
-	away := wire.LogReport{History: "new", BehindSince: now.Add(-3 * time.Minute), Problem: "the bucket is away"}
+	away := wire.LogReport{History: "new", BehindSince: now.Add(-time.Second), Problem: "the bucket is away"}
 	require.Empty(t, problems(away))
+	for _, behind := range []time.Duration{wire.MaxLogLoss, 3 * time.Minute} {
+		away.BehindSince = now.Add(-behind)
+		require.Len(t, problems(away), 1)
+		require.Contains(t, problems(away)[0].Detail, "the continuous backup is safe only up to ")
+		require.True(t, problems(away)[0].Recent && problems(away)[0].Topic == "", "it raises no alarm yet")
+	}
 	away.BehindSince = now.Add(-logPatience)
 	require.Len(t, problems(away), 1)
 	require.Equal(t, TopicBackup, problems(away)[0].Topic)
