@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/testkit/corpus"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
@@ -152,7 +153,7 @@ func FuzzRecords(f *testing.F) {
 		page := make([]byte, shortHeader+80)
 		page[shortHeader], page[shortHeader+16], page[shortHeader+17] = 80, 0x80, manager
 		page[shortHeader+recordHeader] = shortData
-		f.Add(page)
+		corpus.Add(f, fmt.Sprint("record of manager ", manager), page)
 	}
 	f.Fuzz(func(t *testing.T, segment []byte) {
 		const start = 1 << 24

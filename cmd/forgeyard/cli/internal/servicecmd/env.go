@@ -51,7 +51,7 @@ func withEnv(run func(c *cobra.Command, name string, rest []string) error) func(
 func (a *app) envDeleteCommand() *cobra.Command {
 	var yes bool
 	c := &cobra.Command{
-		Use: "delete ENV", Short: "Delete a stopped environment; its volumes stay, unless it is a copy",
+		Use: "delete ENV", Short: "Delete a stopped environment; only a copy loses its volumes",
 		Args: shell.Args(1, 1, "ENV"),
 		RunE: withEnv(func(c *cobra.Command, name string, _ []string) error {
 			e, err := shell.Call1(c.Context(), a.App, (*client.Client).Environment, name)
