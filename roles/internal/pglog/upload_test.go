@@ -3,7 +3,6 @@
 package pglog
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"iter"
@@ -54,7 +53,9 @@ func burst(t *testing.T, link uplink, limit pieceLimit, length time.Duration) (s
 		stored = end.end
 		s := stream{Receiver: r, tail: &end, limit: &limit, shelf: shelf{store: link}, unstored: make([]byte, limit)}
 		rand.Read(s.unstored)
-		first = cmp.Or(first, s.store(t.Context(), func() {}))
+		if err := s.store(t.Context(), func() {}); first == nil {
+			first = err
+		}
 	}
 	return stored, first
 }

@@ -3,7 +3,6 @@
 package deliverycmd
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -43,7 +42,9 @@ func (a *app) awaitFollowers(c *cobra.Command, p model.Promotion) (_ model.Promo
 		if e, err := shell.Call1(ctx, a.App, (*client.Client).Environment, name); err != nil || envops.IsStopped(e) {
 			continue
 		}
-		failure = cmp.Or(failure, a.awaitFollower(ctx, name, p))
+		if err := a.awaitFollower(ctx, name, p); failure == nil {
+			failure = err
+		}
 	}
 	if now, err := shell.Call1(ctx, a.App, (*client.Client).Promotion, p.ID); err == nil {
 		p = now
@@ -51,7 +52,10 @@ func (a *app) awaitFollowers(c *cobra.Command, p model.Promotion) (_ model.Promo
 	if errors.Is(failure, context.DeadlineExceeded) {
 		failure = envops.UnknownOutcome(client.CodeLost, p.Followers()[0], "the rollout has not ended within --timeout")
 	}
-	return p, cmp.Or(c.Context().Err(), failure)
+	if err := c.Context().Err(); err != nil {
+		return p, err
+	}
+	return p, failure
 }
 
 // awaitFollower waits until an environment's present hosts serve the version of a published promotion.

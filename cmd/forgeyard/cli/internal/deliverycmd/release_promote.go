@@ -58,7 +58,10 @@ func (a *app) sendPromotion(c *cobra.Command, send shell.Method[model.Promotion]
 	} else if a.IsAttended() {
 		p, failure = a.awaitFollowers(c, p)
 	}
-	return cmp.Or(a.Print(promotionResult(p)), failure)
+	if err := a.Print(promotionResult(p)); err != nil {
+		return err
+	}
+	return failure
 }
 
 // followPromotion polls the promotion until the function done returns true. It keeps polling through a failover, and only an explicit --timeout ends it early.

@@ -3,7 +3,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -49,7 +48,11 @@ func (p place) refuseWhileClosed(ctx context.Context) error {
 
 // blocked says why the environment accepts no rollout but a stop, or returns "".
 func (p place) blocked(ctx context.Context) string {
-	if err := cmp.Or(p.refuseDuringUndo(), p.refuseWhileClosed(ctx)); err != nil {
+	err := p.refuseDuringUndo()
+	if err == nil {
+		err = p.refuseWhileClosed(ctx)
+	}
+	if err != nil {
 		return access.Advise(err)
 	}
 	return ""

@@ -4,7 +4,6 @@
 package restore
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -130,7 +129,9 @@ func inherit(
 	})
 	warning, err := setPasswords(ctx, s.Workspace, s.Rev, p.Snapshot, p.server.passwords)
 	p.warn(warning)
-	err = cmp.Or(<-written, err)
+	if unwritten := <-written; unwritten != nil {
+		return "", unwritten
+	}
 	return settingsFile, err
 }
 
