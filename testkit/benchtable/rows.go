@@ -271,7 +271,7 @@ var rows = []row{
 	{"  ratio without pages", metric{"Undo", "no-pages-x-by-hand"}, "x", goal{most: 1.3}},
 	{"the whole env undo with 100 MB of rows", metric{"Undo", "s/whole-100MB"}, " s", goal{}},
 	{"  without pages, beyond the application's start", metric{"Undo", "s/switch-100MB"}, " s", goal{most: 2}},
-	{"the same with a database elsewhere: writes", metric{"UndoElsewhere", "s/no-writes-1GB"}, " s", goal{}},
+	{"the same with an external database: writes", metric{"UndoElsewhere", "s/no-writes-1GB"}, " s", goal{}},
 	{"  and pages", metric{"UndoElsewhere", "s/no-pages-1GB"}, " s", goal{}},
 	{"  by hand", metric{"UndoElsewhere", "s/by-hand-1GB"}, " s", goal{}},
 	{"the whole undo of 100 MB of PostgreSQL", metric{"SmallUndo/podman", "postgres-s"}, " s", goal{}},

@@ -51,7 +51,7 @@ func (a *app) envReplicateCommand() *cobra.Command {
 		Use: "replicate ENV", Short: "Move a PostgreSQL into Patroni, or to a managed server",
 		Long: "Copy the database of the recipe's PostgreSQL to a server with failover, and give each application " +
 			"that uses it the new URL. It rehearses the copy while the site serves, and shows the maintenance page " +
-			"only for the real one. ENV keeps its name and its backups, and becomes a database elsewhere. " +
+			"only for the real one. ENV keeps its name and its backups, and becomes an external database. " +
 			"Repeat an interrupted command to finish it.",
 		Example: "  forgeyard env replicate db/production\n" +
 			"  forgeyard env replicate db/production \\\n" +

@@ -131,7 +131,7 @@ func (a *app) postgresRecipeCommand() *cobra.Command {
 	flags.StringVar(&r.Repository, "backups", "", "restic `repository` in an S3 bucket, for the dumps, or none")
 	flags.IntVar(&r.Port, "port", 5432, "its `port` on the host; a second database there needs another")
 	flags.StringSliceVar(&r.Labels, "label", []string{serverLabel}, "`labels` of its host")
-	flags.BoolVar(&r.External, "external", false, "run no server, and reach a database elsewhere through its URL")
+	flags.BoolVar(&r.External, "external", false, "run no server, and reach an external database through its URL")
 	authority := flags.String("authority", "", "with --external, a PEM `file` of the server's certificate authority")
 	container := flags.Bool("container", false, "run a server of its own, even if the fleet has Patroni")
 	c.MarkFlagsMutuallyExclusive("external", "port")
@@ -154,7 +154,7 @@ func (a *app) postgresRecipeCommand() *cobra.Command {
 			r.Patroni = a.hasPatroni()
 		}
 		if flags.Changed("authority") && !r.External {
-			return recipeUsage(c, errors.New("--authority applies only to a database elsewhere; add --external"))
+			return recipeUsage(c, errors.New("--authority applies only to an external database; add --external"))
 		}
 		if flags.Changed("authority") {
 			if r.Authority, err = recipe.ReadAuthority(*authority); err != nil {

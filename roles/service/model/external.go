@@ -32,7 +32,7 @@ const RestoreTask = "@restore"
 
 // ErrExternal means that a request does not apply to a database elsewhere, or would make one of a server or vice versa.
 var ErrExternal = &access.Fault{
-	Status: http.StatusConflict, Code: "FY-SVC-075", Message: "the request does not fit a database elsewhere",
+	Status: http.StatusConflict, Code: "FY-SVC-075", Message: "the request does not fit an external database",
 }
 
 // serverSecret is the secret of a PostgreSQL server that an environment without a server does not need.
@@ -62,9 +62,9 @@ func (s Settings) checkExternal() error {
 	case x.Disk != "" && !path.IsAbs(x.Disk):
 		return fmt.Errorf("external.disk: %.80q is not an absolute path, like /var/lib/postgresql", x.Disk)
 	case s.Public():
-		return errors.New("external: a database elsewhere takes no connections here; remove listen and domains")
+		return errors.New("external: an external database takes no connections here; remove listen and domains")
 	case s.Home != nil || s.CopyOf != "":
-		return errors.New("external: a database elsewhere has no data on the hosts; remove home and copy_of")
+		return errors.New("external: an external database has no data on the hosts; remove home and copy_of")
 	}
 	return nil
 }
@@ -84,7 +84,7 @@ func isCertificates(text string) bool {
 // checkExternalFits returns an error unless the service can dump and load a database elsewhere.
 func (s Service) checkExternalFits(settings Settings) error {
 	if s.Image == "" || s.Backup.Kind != BackupPostgres || len(s.Processes) > 0 {
-		return fmt.Errorf("backup: %s is a database elsewhere, so its service needs an image of PostgreSQL, "+
+		return fmt.Errorf("backup: %s is an external database, so its service needs an image of PostgreSQL, "+
 			"backup: postgres, and no processes", settings.Name)
 	}
 	return nil

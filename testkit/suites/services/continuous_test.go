@@ -217,7 +217,7 @@ func TestGapInTheLogFailsTheDrillAndIsNamedByARestore(t *testing.T) {
 			require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o700))
 			require.NoError(t, os.WriteFile(path, content, 0o600))
 		}
-		commands := section(t, "continuous-backup.md", "Read the log without Forgeyard")
+		commands := section(t, "continuous-backup.md", "Read the WAL without Forgeyard")
 		m.sh(fmt.Sprintf("set -a; . ./backup.env; RESTIC_REPOSITORY=%s; cd %s\n", m.repository, dir) +
 			strings.ReplaceAll(commands, "db/", "shop/") + "mv base/volumes/data .; chown -R postgres data")
 		byHand, err := postgres.Start(t.Context(), postgres.Options{Dir: dir, Extra: postgres.Replicable()})

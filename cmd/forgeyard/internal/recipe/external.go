@@ -26,7 +26,7 @@ type ExternalPostgres Store
 // Check returns an error that names the first invalid flag or field.
 func (p ExternalPostgres) Check() error {
 	if p.Repository == "" {
-		return errors.New("--backups: a database elsewhere needs a repository, because backups are all that it adds")
+		return errors.New("--backups: an external database needs a repository, because backups are all that it adds")
 	}
 	return Store(p).check("postgres-external", p)
 }

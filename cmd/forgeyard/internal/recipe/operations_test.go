@@ -179,7 +179,7 @@ func TestOlderFileChangesNoPasswordOfADatabaseElsewhere(t *testing.T) {
 		users:  []serverUser{{name: "shop/production", host: "db", unreadable: errStopped}},
 	})
 	require.ErrorIs(t, err, errFiles)
-	require.ErrorContains(t, err, "elsewhere")
+	require.ErrorContains(t, err, "external database")
 }
 
 func TestRemovalWithoutAFolderTakesOnlyTheApplicationsOwnCopies(t *testing.T) {

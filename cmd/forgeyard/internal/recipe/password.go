@@ -118,7 +118,7 @@ func (f Fleet) observePassword(ctx context.Context, in PasswordChange, fresh str
 }
 
 func refuseExternalPassword(name string, x model.External) error {
-	return errFiles.Because("%s is a database elsewhere, whose password is changed on its server", name).
+	return errFiles.Because("%s is an external database, whose password is changed on its server", name).
 		Hinted("afterwards, store the new URL for the application, and run:\n"+
 			"  forgeyard secret set %s --env %s --restart", x.URLSecret, name)
 }

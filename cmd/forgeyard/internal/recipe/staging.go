@@ -126,7 +126,7 @@ func (s Staging) Next(dir string) (steps []Step) {
 	}
 	tell(s.notCopied, "The copy does not use NAMES. An environment without volumes is not copied, "+
 		"because it may be a proxy to production's data. "+
-		"To get a copy of such a database, also list its environment of a database elsewhere under uses")
+		"To get a copy of such a database, also list its environment of an external database under uses")
 	tell(s.Application().Original.RouteTargets(), "The copy has no routes to NAMES, because a copy must not reach "+
 		"production. Give each of them an environment with copy_of, and list those under routes in the copy's file")
 	for _, c := range s.Copies {

@@ -98,7 +98,7 @@ func decide(f facts) (Plan, error) {
 	if p.Switched = f.database.Settings.External != nil; p.Switched {
 		if f.record.URLs == nil {
 			return p, refuse("to finish an interrupted move, name the server that it was given",
-				"%s is a database elsewhere already, and this server has no record of its move", f.Environment)
+				"%s is an external database already, and this server has no record of its move", f.Environment)
 		}
 		p.chooseCorrections()
 		return p, nil
@@ -141,7 +141,7 @@ func (f facts) checkDatabase() error {
 		return refuse("move its original instead: forgeyard env replicate "+e.Settings.CopyOf, "%s is a copy", e.Name)
 	case e.Settings.Backup == nil || e.Data.Backup == nil || e.Data.Backup.Last == nil:
 		return refuse("give it a backup in its environment.yaml, and repeat its install.sh",
-			"%s has no backup, which a database elsewhere needs", e.Name)
+			"%s has no backup, which an external database needs", e.Name)
 	case isBusy(e):
 		return refuse(status, "%s has a rollout in progress", e.Name)
 	}

@@ -246,9 +246,9 @@ func (a *app) envRestoreCommand() *cobra.Command {
 	c.Flags().StringVar(&in.From, "from", "", "take the backup of this `environment`")
 	c.Flags().StringVar(&in.Version, "version", "", "start this release (default: the one that is live or was live last, or else that of --from)")
 	c.Flags().BoolVar(&in.IfEmpty, "if-empty", false,
-		"for a database elsewhere: fail, and change nothing, if it has tables")
+		"for an external database: fail, and change nothing, if it has tables")
 	c.Flags().BoolVar(&in.TakeOver, "take-over", false,
-		"for a database elsewhere: make it this fleet's, and restore it only if it has no tables")
+		"for an external database: make it this fleet's, and restore it only if it has no tables")
 	c.Flags().IntVar(&in.Absent, "absent", 0,
 		"go on although this `number` of an application's hosts is switched off (default: its rollout.absent)")
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "only say which data would be restored, and what that discards")

@@ -24,14 +24,14 @@ func (a API) checkExternal(ctx context.Context, next model.Settings, old place, 
 		return access.ErrDenied.Because("changing the setting `external` also needs the permission %s for %s",
 			access.EnvExec, next.Name)
 	case hasRun && next.External == nil:
-		return model.ErrExternal.Because("%s is a database elsewhere, and these settings lack external", next.Name).
+		return model.ErrExternal.Because("%s is an external database, and these settings lack external", next.Name).
 			Hinted("nothing was changed; give a server of your own another name, or take external from: "+
 				"forgeyard env settings %s", next.Name)
 	case hasRun && !old.IsExternal() && options.replicated:
 		return a.checkReplicated(ctx, next, old, options.dryRun)
 	case hasRun && !old.IsExternal():
 		return model.ErrExternal.Because("%s runs a service, whose data external would leave behind", next.Name).
-			Hinted("nothing was changed; give the database elsewhere another name, or move the data with: "+
+			Hinted("nothing was changed; give the external database another name, or move the data with: "+
 				"forgeyard env replicate %s", next.Name)
 	}
 	return nil
@@ -66,7 +66,7 @@ func (p place) refuseHomeOfExternal() error {
 	if !p.IsExternal() {
 		return nil
 	}
-	return model.ErrExternal.Because("%s is a database elsewhere, so no host holds its data", p.Name).
+	return model.ErrExternal.Because("%s is an external database, so no host holds its data", p.Name).
 		Hinted("nothing was changed; any of its hosts backs it up and restores it")
 }
 

@@ -213,7 +213,7 @@ func (a API) restoreRequest(ctx context.Context, p place, version string, t reco
 		return request, a.completeExternalRestore(p, version, &t)
 	}
 	if t.IfEmpty {
-		return request, model.ErrExternal.Because("if_empty and take_over apply only to a database elsewhere").
+		return request, model.ErrExternal.Because("if_empty and take_over apply only to an external database").
 			Hinted("nothing was changed; leave them out")
 	}
 	if t.To, err = p.chooseTarget(cmp.Or(t.To, p.Home.Host), request.Selector); err != nil {

@@ -107,7 +107,7 @@ func (p admission) admit(r *record.Rollout) bool {
 	case p.term.Gated:
 		obstacle = "the cluster is in maintenance"
 	case r.Action != model.Stop && p.RefuseOldServer(r.Revision) != nil:
-		p.drop(r, model.Refused, p.Name+" has become a database elsewhere, so its old server does not run again")
+		p.drop(r, model.Refused, p.Name+" has become an external database, so its old server does not run again")
 		return false
 	case p.exposedSecret(r) != nil:
 		p.drop(r, model.Refused, fmt.Sprintf("version %s: %v", r.Revision.Version, p.exposedSecret(r)))

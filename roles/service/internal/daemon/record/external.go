@@ -18,8 +18,8 @@ func (e *Environment) RefuseOldServer(r model.Revision) error {
 	if !e.IsExternal() || r.External != nil {
 		return nil
 	}
-	return model.ErrExternal.Because("%s is now a database elsewhere, and its old server is outdated", e.Name).
-		Hinted("nothing was changed; to run a version as a database elsewhere: forgeyard env deploy %s %s --wait",
+	return model.ErrExternal.Because("%s is now an external database, and its old server is outdated", e.Name).
+		Hinted("nothing was changed; to run a version as an external database: forgeyard env deploy %s %s --wait",
 			e.Name, r.Version)
 }
 

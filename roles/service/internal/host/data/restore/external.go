@@ -45,7 +45,7 @@ type restoreStep struct {
 // TakeStep runs model.RestoreTask. Its result says even after a failure whether it may be repeated.
 func (r *Restores) TakeStep(ctx context.Context, job tasks.BackupJob) (*wire.BackupResult, error) {
 	if job.Repository.Restore == nil || job.Revision.External == nil {
-		return nil, errors.New("only the restore of a database elsewhere can run this task")
+		return nil, errors.New("only the restore of an external database can run this task")
 	}
 	db, err := r.OpenExternal(job.Revision)
 	if err != nil {
@@ -165,7 +165,7 @@ func (s restoreStep) downloadNewest(
 	case refusal != nil:
 		return files, refusal
 	case !snapshot.Dump:
-		return files, fmt.Errorf("the snapshot %s holds a server's files, and a database elsewhere needs a dump; %s",
+		return files, fmt.Errorf("the snapshot %s holds a server's files, and an external database needs a dump; %s",
 			snapshot.ID, repository.HowToList(s.job.Repository))
 	case snapshot.Bytes == 0:
 		if snapshot.Bytes, err = repo.Size(ctx, chosen.Stored.ID); err != nil {
