@@ -15,9 +15,10 @@ umask 077
 version=$(cat "$1/PG_VERSION" 2>/dev/null) || exit 76
 PATH=$PATH:/usr/lib/postgresql/$version/bin:/usr/pgsql-$version/bin
 as_owner=${FORGEYARD_AS_OWNER:-}
-found=$(postgres -V)
-[ "$(echo "$found" | sed 's/^[^0-9]*\([0-9]*\).*/\1/')" = "$version" ] || exit 76
 cd "$1" || exit
+# In some images, postgres is a script that starts the real server if root calls it.
+found=$($as_owner postgres -V)
+[ "$(echo "$found" | sed 's/^[^0-9]*\([0-9]*\).*/\1/')" = "$version" ] || exit 76
 owner=$(stat -c %u:%g .) spool=pg_wal/forgeyard-replay
 
 make_folder() { (umask 022 && mkdir -p "$1") && chown "$owner" "$1"; }
