@@ -257,3 +257,12 @@ func isSubsequence(part, whole []event) bool {
 	}
 	return len(part) == 0
 }
+
+// Staging's file names production's database, and the deployment has also backed up staging's own.
+func TestUndoOfStagingWithACopiedFileLeavesProductionAlone(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		history := []event{{deed: harmStaging, choice: 1}, {deed: takeBackup}, {deed: undoStaging}}
+		require.Empty(t, live(w.openShop(), history))
+	})
+}

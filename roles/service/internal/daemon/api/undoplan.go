@@ -191,6 +191,13 @@ func (a API) returnsOf(ctx context.Context, p place, plan model.UndoPlan, others
 // whether it did. A plan that is refused because the application has left that database keeps its obstacle.
 func refuseWrongBackup(plan *model.UndoPlan, p place, known []*record.Environment) bool {
 	wrong := judge.WrongBackup(p.Settings, plan.Backups, known)
+	// A backup of the used database beside the wrong one does not make the setting right.
+	if bySettings := judge.WrongBackup(p.Settings, p.Settings.Rollout.Backups(), known); bySettings != nil {
+		isNamed := func(b model.MigrationBackup) bool { return b.Environment == bySettings.Named }
+		if slices.ContainsFunc(plan.Backups, isNamed) {
+			wrong = bySettings
+		}
+	}
 	if wrong == nil || plan.Obstacle != "" && !slices.Contains(lineage.DataOf(p.EffectiveSettings()), wrong.Named) {
 		return false
 	}
