@@ -110,7 +110,7 @@ func (s *Store) Fenced(ctx context.Context, g cluster.RoleGuard, fill func(*pgx.
 	err = s.sendFenced(ctx, s.fenced, authorityOf(g), op.sending(g), fill)
 	switch Classify(err) {
 	case Lost, Unknown:
-		g.Lost(err)
+		g.Lost(withoutPanic(err))
 	}
 	passOnPanic(err)
 	return err

@@ -181,6 +181,15 @@ func passOnPanic(err error) {
 	}
 }
 
+// withoutPanic turns an error that wraps a panic into text. All work of a role sees why its guard was revoked, and would
+// otherwise take that panic for its own.
+func withoutPanic(err error) error {
+	if p := (*tasks.Panic)(nil); errors.As(err, &p) {
+		return ErrUnknown.Wrap(errors.New(p.Error()), "")
+	}
+	return err
+}
+
 // Tx runs f in one READ COMMITTED transaction. It commits if f returns nil, and otherwise rolls back, even if ctx is
 // cancelled. f must not call the Store, because it already holds a connection of the same pool.
 func (s *Store) Tx(ctx context.Context, f func(ctx context.Context, tx pgx.Tx) error) error {

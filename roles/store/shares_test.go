@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 func TestEachRoleGetsALimitedShareOfConnections(t *testing.T) {
@@ -60,4 +61,19 @@ func TestPanicPropagatesOnlyAfterItsTransactionHasEnded(t *testing.T) {
 	require.Zero(t, one[int](t, db, `SELECT count(*) FROM pg_stat_activity
 		WHERE datname = current_database() AND wait_event = 'PgSleep'`), "the transaction could still commit")
 	require.NoError(t, s.Fenced(t.Context(), g, insert("next")), "the epoch goes on")
+}
+
+func TestPanicThatCostsTheEpochIsNotThatOfOtherWork(t *testing.T) {
+	s := open(t, newDatabase(t))
+	g := newHolder(t).fenced(t, s, 5)
+	ctx, cancel := context.WithCancel(t.Context())
+	require.PanicsWithError(t, "panic: in a callback", func() {
+		_ = s.Fenced(ctx, g, func(b *pgx.Batch) {
+			b.Queue(`SELECT 1`).QueryRow(func(pgx.Row) error { cancel(); panic("in a callback") })
+			b.Queue(`SELECT repeat('x', 100000)`)
+			b.Queue(`SELECT pg_sleep(5)`)
+		})
+	})
+	require.ErrorContains(t, g.Check(), "in a callback", "the outcome is unknown")
+	require.NotErrorAs(t, g.Check(), new(*tasks.Panic))
 }
