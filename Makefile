@@ -185,6 +185,7 @@ bench: build postgres programs labtools ## the benchmarks, ending in one table (
 	@.ci/bench --check $(ROWS)
 	@.ci/ensure-conda rclone rclone
 	@.ci/ensure-conda caddy caddy
+	@.ci/ensure-conda litestream litestream also
 	@.ci/ensure-program pgbackrest pgbackrest
 	$(WITHPG) .ci/bench $(ROWS)
 

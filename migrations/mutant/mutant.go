@@ -66,6 +66,7 @@ const (
 	LogConfirmedBeforeUpload Name = "log-confirmed-before-upload" // the server frees a log that the bucket lacks
 	LogGapUnchecked          Name = "log-gap-unchecked"           // a restore is planned across a missing piece
 	DumpCountsFromItsEnd     Name = "dump-counts-from-its-end"    // a recovery prefers a dump that lacks writes
+	JournalScansUnguarded    Name = "journal-scans-unguarded"     // SQLite is compared while it changes
 
 	UndoProbesWithoutDomain Name = "undo-probes-without-domain" // the old version is probed at its address
 	UndoRestoresUnusedData  Name = "undo-restores-unused-data"  // an undo restores a database that is not under uses
@@ -89,7 +90,7 @@ func Names() []Name {
 		TimersNeverGrow, HungVoterCounts,
 		RestoreContinuesOlderSnapshot, RecoverySkipsMigration, UndoTakesPreviousSnapshot, UndoneImageShipsAgain, VolumeDroppedByOmission,
 		SwitchIgnoresOIDs, SwitchIgnoresGeneration, DrillLoadsAsSuperuser,
-		LogConfirmedBeforeUpload, LogGapUnchecked, DumpCountsFromItsEnd,
+		LogConfirmedBeforeUpload, LogGapUnchecked, DumpCountsFromItsEnd, JournalScansUnguarded,
 		UndoProbesWithoutDomain, UndoRestoresUnusedData, CancelHidesLoss, UndoClosesBeforeCheck, UndoLetsWorkerRun,
 	}
 }

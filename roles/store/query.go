@@ -181,8 +181,8 @@ func passOnPanic(err error) {
 	}
 }
 
-// withoutPanic turns an error that wraps a panic into text. All work of a role sees why its guard was revoked, and would
-// otherwise take that panic for its own.
+// withoutPanic turns an error that wraps a panic into text. All work of a role sees why its guard was revoked, and
+// would otherwise take that panic for its own.
 func withoutPanic(err error) error {
 	if p := (*tasks.Panic)(nil); errors.As(err, &p) {
 		return ErrUnknown.Wrap(errors.New(p.Error()), "")

@@ -167,6 +167,10 @@ func Catalog() []Case {
 			mutant.DumpCountsFromItsEnd, "a recovery silently loses the orders from while a dump ran",
 			Test{"roles/internal/restorepoint", "^TestNewestLacksNoWriteOfASoundPointUnlessItSaysSo$"},
 		},
+		{
+			mutant.JournalScansUnguarded, "a moment of a busy SQLite is damaged",
+			Test{"roles/service/internal/host/journal", "^TestEveryMomentOfSQLiteHasAPrefixOfItsCommits$"},
+		},
 		{mutant.UndoProbesWithoutDomain, "an undo discards the data, and the old version is never healthy", badDays},
 		{mutant.UndoRestoresUnusedData, "an undo of staging discards production's orders", badDays},
 		{mutant.CancelHidesLoss, "a cancelled undo has discarded orders, and does not say so", badDays},

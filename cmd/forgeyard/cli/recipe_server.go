@@ -172,14 +172,22 @@ func (a *app) redisRecipeCommand() *cobra.Command {
 		Use: "redis ENV", Short: "Write the files for Redis on one server",
 		Long: "Write the files for Redis in a container on one host, with a password and an append-only file, " +
 			"and a script that starts it and passes its URL to an application.",
-		Example: "  forgeyard recipe redis redis/production --app shop/production",
+		Example: "  forgeyard recipe redis redis/production --app shop/production \\\n" +
+			"      --backups s3:https://s3.example.org/backups/redis",
 	}
 	flags := c.Flags()
 	flags.StringVar(&r.Application, "app", "", "the `environment` that gets the secret REDIS_URL")
-	flags.StringVar(&r.Repository, "backups", "", "restic `repository` in an S3 bucket, for an hourly backup")
+	flags.StringVar(&r.Repository, "backups", "", "restic `repository` in an S3 bucket, for its data, or none")
 	flags.IntVar(&r.Port, "port", 6379, "its `port` on the host; a second Redis there needs another")
 	flags.StringSliceVar(&r.Labels, "label", []string{serverLabel}, "`labels` of its host")
-	return a.storeRecipe(c, "redis", &r, func() checkedRecipe { return recipe.Redis(r) })
+	write := a.storeRecipe(c, "redis", &r, func() checkedRecipe { return recipe.Redis(r) }).RunE
+	c.RunE = func(c *cobra.Command, given []string) (err error) {
+		if r.Repository, err = repositoryOrNone(c, r.Repository, true); err != nil {
+			return err
+		}
+		return write(c, given)
+	}
+	return c
 }
 
 func (a *app) stagingRecipeCommand() *cobra.Command {

@@ -14,7 +14,7 @@ import (
 
 func TestRecipePrintsItsFilesAndTheNextCommands(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "our files")
-	args := []string{"recipe", "redis", "redis/live", "--dir", dir}
+	args := []string{"recipe", "redis", "redis/live", "--dir", dir, "--backups", "none"}
 	s := invoke(t, nil, nil, args...)
 	require.Equal(t, shell.ExitUsage, s.code)
 	require.NoDirExists(t, dir)

@@ -23,6 +23,7 @@ const (
 	AsOwnerArgument   = "--forgeyard-as-owner-at-init"
 	ConfineArgument   = "--forgeyard-confine-at-init"
 	SQLiteArgument    = "--forgeyard-sqlite-at-init"
+	JournalArgument   = "--forgeyard-journal-at-init"
 	WorkerArgument    = "--forgeyard-module-worker"
 
 	SupervisorVariable = "FORGEYARD_SUPERVISOR"
@@ -55,6 +56,8 @@ const (
 	SQLite
 	// AsOwner executes a command in a container as the owner of the working directory (roles/internal/supervisor).
 	AsOwner
+	// Journal records or replays the changes of a service's volumes (roles/service/internal/host/journal).
+	Journal
 )
 
 // invocation describes how a process was started. Its args do not include the program's name.
@@ -84,6 +87,8 @@ func (m Mode) selectedBy(in invocation) bool {
 		return first(ConfineArgument) && count == 2
 	case SQLite:
 		return first(SQLiteArgument) && count == 2
+	case Journal:
+		return first(JournalArgument) && count == 2
 	case Proxy:
 		return set(ProxyVariable) && count == 2
 	case PrintFormats:

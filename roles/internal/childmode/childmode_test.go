@@ -23,6 +23,7 @@ func TestCommandLineSelectsAtMostOneChildProcessMode(t *testing.T) {
 		{args: "--forgeyard-as-owner-at-init postgres", pid: 7, want: []Mode{AsOwner}},
 		{args: "--forgeyard-confine-at-init {}", want: []Mode{Confine}},
 		{args: "--forgeyard-sqlite-at-init {}", want: []Mode{SQLite}},
+		{args: "--forgeyard-journal-at-init {}", want: []Mode{Journal}},
 		{args: "host proxy", variable: "FORGEYARD_PROXY", want: []Mode{Proxy}},
 		{args: "version", variable: "FORGEYARD_ASK_ESTATE", want: []Mode{PrintFormats}},
 		{args: "--forgeyard-module-worker", variable: "FORGEYARD_MODULE_WORKER", want: []Mode{ModuleWorker}},
@@ -38,7 +39,7 @@ func TestCommandLineSelectsAtMostOneChildProcessMode(t *testing.T) {
 		in := invocation{args: strings.Fields(c.args), pid: c.pid, getenv: func(name string) string {
 			return map[string]string{c.variable: "1"}[name]
 		}}
-		all := []Mode{Supervise, Contain, Exec, Confine, Proxy, PrintFormats, ModuleWorker, SQLite, AsOwner}
+		all := []Mode{Supervise, Contain, Exec, Confine, Proxy, PrintFormats, ModuleWorker, SQLite, AsOwner, Journal}
 		require.ElementsMatch(t, c.want, slices.DeleteFunc(all, func(m Mode) bool { return !m.selectedBy(in) }), c.args)
 	}
 }

@@ -39,7 +39,8 @@ func (s *Shipper) IsBaseDue(age time.Duration) (isDue bool, retryAt time.Time) {
 	s.noteProgress()
 	last := s.state.Base
 	_, hasGap := s.state.openGap()
-	isOutgrown := s.state.Written > max(last.Bytes, SmallLog)
+	isOutgrown := s.state.Written > max(last.Bytes, SmallLog) &&
+		(!s.state.History.IsJournal || s.state.Written > smallJournal)
 	areImagesKnown := s.source != nil && s.source.Image != "" && s.state.Image != ""
 	hasOtherImage := areImagesKnown && s.source.Image != s.state.Image
 	return last.End == 0 || time.Since(last.At).Abs() >= age || isOutgrown || hasOtherImage || hasGap, s.retryAt
@@ -102,7 +103,7 @@ func (s *Shipper) checkSource(ctx context.Context) (*keyring, error) {
 	s.mu.Lock()
 	keys, source, isStreaming := s.keyring(), s.source, s.noteProgress().Current
 	s.mu.Unlock()
-	if source == nil || isStreaming {
+	if source == nil || isStreaming || source.Feed != nil {
 		return keys, nil
 	}
 	return keys, source.Server.checkStream(ctx)
@@ -133,12 +134,12 @@ func (s *Shipper) begin(ctx context.Context) error {
 	}
 	s.beginning = true
 	s.steer()
-	last, server, spared := s.job, s.source.Server, s.formerID()
+	last, source, spared := s.job, *s.source, s.formerID()
 	s.mu.Unlock()
 	if last != nil {
 		<-last.done
 	}
-	history, err := server.Begin(ctx, spared)
+	history, err := source.begin(ctx, spared)
 	s.mu.Lock()
 	if err == nil {
 		err = s.save(State{History: history})
@@ -146,6 +147,15 @@ func (s *Shipper) begin(ctx context.Context) error {
 	s.beginning = false
 	s.steer()
 	return err
+}
+
+func (s Source) begin(ctx context.Context, spared string) (History, error) {
+	if s.Feed == nil {
+		return s.Server.Begin(ctx, spared)
+	}
+	h, err := newHistory()
+	h.IsJournal = true
+	return h, err
 }
 
 // conclude records the outcome of an attempt to copy the server.

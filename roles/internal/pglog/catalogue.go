@@ -135,7 +135,7 @@ func (c *Catalogue) link() {
 func (c *Catalogue) Choose(ctx context.Context, target restorepoint.Target) (restorepoint.Plan, error) {
 	for {
 		plan, err := restorepoint.Choose(c.Catalogue, target)
-		unreachable, _ := errors.AsType[restorepoint.Unreachable](err)
+		unreachable, _ := errors.AsType[restorepoint.Unreachable](errors.Join(err, plan.Loss))
 		isLive := time.Since(unreachable.EndsAt) < markEvery+silenceLimit
 		hasCome := !target.Moment.Time.After(time.Now().Add(MaxLoss))
 		if target.Want != restorepoint.WantTime || !isLive || !hasCome {

@@ -27,7 +27,7 @@ func (s *Shipper) Reset() {
 func (s *Shipper) ChangeStore() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if store := s.keyring().known.Load(); store != nil && s.state.isRestorable() {
+	if store := s.keyring().known.Load(); store != nil && s.state.isRestorable() && !s.state.History.IsJournal {
 		s.endFormer()
 		s.former = &formerHistory{history: s.state.History, store: *store}
 	}

@@ -15,6 +15,8 @@
 //	timelines  the history file of a timeline that begins at START, which equals END. The objects of earlier timelines
 //	           that end after it are void.
 //
+// The journal of a service's files is stored in the same way; see journal.go.
+//
 // The folder "switches" beside the histories has a [Switch] for each recent restore (from feature version 14).
 //
 // No object is ever replaced by other content. Pieces may overlap, because an upload can arrive after it was given up,
@@ -22,9 +24,12 @@
 package pglog
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
+	"strings"
 
+	"filippo.io/age"
 	"github.com/jackc/pglogrepl"
 )
 
@@ -40,6 +45,17 @@ type History struct {
 	Timeline    int32    `json:"timeline"` // the first one
 	SegmentSize Position `json:"segment_size"`
 	Start       Position `json:"start"` // the position of its first byte
+	// IsJournal is true for the journal of files, which has only an id and a key (from feature version 14).
+	IsJournal bool `json:"journal,omitempty"`
+}
+
+func newHistory() (History, error) {
+	//lint:ignore SA1019 the manual decrypts with Debian's age, which has no hybrid keys
+	identity, err := age.GenerateX25519Identity()
+	if err != nil {
+		return History{}, err
+	}
+	return History{ID: strings.ToLower(rand.Text()[:8]), Key: identity.String()}, nil
 }
 
 // IsValid reports whether a history that was read from a file has a size of segments that PostgreSQL allows.

@@ -8,9 +8,11 @@ import (
 	"fmt"
 	"log/slog"
 	"reflect"
+	"slices"
 	"sync"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
@@ -30,6 +32,9 @@ type Status struct {
 	Refusals  int   // how often the server has refused its login
 	// Unlogged is the last result of [Server.Unlogged]. It is nil until that is known, and for a shared server.
 	Unlogged []string
+	// Delays and DayBytes are set for a journal. The latter is what the store has got in the last 24 hours.
+	Delays   []Delay
+	DayBytes int64
 }
 
 // Receiver stores the log of a server. Its methods are safe for concurrent use.
@@ -45,6 +50,10 @@ type Receiver struct {
 	// NeedsSlot reports whether the slot of a history must stay. If it is nil, all do.
 	NeedsSlot func(history string) bool
 	Logger    *slog.Logger // may be nil
+	// A journal has a Feed in place of the Server. FoundGap gets the times of which it has no moments.
+	Feed     Feed
+	FoundGap func(restorepoint.Gap)
+	requests chan *request
 
 	mu      sync.Mutex
 	status  Status
@@ -55,6 +64,9 @@ type Receiver struct {
 // Run streams the log until ctx is cancelled, and retries every failure except [ErrBroken]. The caller must then drop
 // the history's slot.
 func (r *Receiver) Run(ctx context.Context) error {
+	if r.Feed != nil || r.History.IsJournal {
+		return r.runJournal(ctx)
+	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	var watching tasks.Children
 	defer watching.Wait()
@@ -145,8 +157,10 @@ func (r *Receiver) update(change func(*Status)) {
 	}
 	r.mu.Unlock()
 	hasOtherProblem := before.Problem != after.Problem || before.Slot.Cause != after.Slot.Cause
-	hasOtherTables := !reflect.DeepEqual(before.Unlogged, after.Unlogged)
-	if before.Current != after.Current || before.Closed != after.Closed || hasOtherProblem || hasOtherTables {
+	isSameDelay := func(a, b Delay) bool { return a.Path == b.Path && a.Problem == b.Problem }
+	hasOtherNames := !reflect.DeepEqual(before.Unlogged, after.Unlogged) ||
+		!slices.EqualFunc(before.Delays, after.Delays, isSameDelay)
+	if before.Current != after.Current || before.Closed != after.Closed || hasOtherProblem || hasOtherNames {
 		r.Changed()
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 // Tag returns what marks a snapshot as the base with these files.
 func (f Files) Tag(h History) restic.Base {
-	return restic.Base{History: h.ID, Start: uint64(f.Start), Bytes: f.Bytes}
+	return restic.Base{History: h.ID, Start: uint64(f.Start), Bytes: f.Bytes, IsJournal: h.IsJournal}
 }
 
 func baseOf(s restic.Snapshot) Base {

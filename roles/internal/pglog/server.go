@@ -4,7 +4,6 @@ package pglog
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"maps"
@@ -12,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"filippo.io/age"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 )
@@ -140,12 +138,10 @@ const timelineSQL = "('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bi
 
 // Begin starts a new history. Unless the server is shared, it replaces the slots of all but the spared ones.
 func (s Server) Begin(ctx context.Context, spared ...string) (History, error) {
-	//lint:ignore SA1019 the manual decrypts with Debian's age, which has no hybrid keys
-	identity, err := age.GenerateX25519Identity()
+	h, err := newHistory()
 	if err != nil {
-		return History{}, err
+		return h, err
 	}
-	h := History{ID: strings.ToLower(rand.Text()[:8]), Key: identity.String()}
 	err = s.session(ctx, func(conn *pgx.Conn) error {
 		if err := checkSettings(ctx, conn); err != nil {
 			return err

@@ -44,6 +44,7 @@ type Source struct {
 	ID     string // changes when the server is replaced
 	Server Server
 	Image  string // identifies the server's programs, or is "" if they are unknown
+	Feed   Feed   // takes the place of the Server for the journal of a service's files
 }
 
 // Shipper begins histories, restarts their receiver, takes their base backups and reports their lag. Its methods are
@@ -178,7 +179,7 @@ func (s *Shipper) giveUp(history, why string) {
 func (s *Shipper) steer() {
 	s.steerFormer()
 	history, last := s.state.History, s.job
-	dropsSlots := s.Released != nil && s.former == nil
+	dropsSlots := s.Released != nil && s.former == nil && s.source != nil && s.source.Feed == nil
 	isWanted := s.source != nil && !s.beginning && (history.ID != "" || dropsSlots)
 	if last != nil && !last.HasStopped() {
 		if isWanted && last.source.ID == s.source.ID && last.history == history.ID {
@@ -203,7 +204,8 @@ func (s *Shipper) steer() {
 func (s *Shipper) newReceiver(h History, open func(context.Context, error) (Store, error)) *Receiver {
 	return &Receiver{
 		Server: s.source.Server, History: h, Open: open, Free: s.Free, Changed: s.Changed, NeedsSlot: s.needsSlot,
-		Logger: s.Logger,
+		Logger: s.Logger, Feed: s.source.Feed, requests: make(chan *request),
+		FoundGap: func(g restorepoint.Gap) { s.NoteGaps([]restorepoint.Gap{g}) },
 	}
 }
 
@@ -311,8 +313,10 @@ type Progress struct {
 	BehindSince time.Time
 	// These say why the receiver is behind, why the last base backup has failed, and why the slot does not advance.
 	Problem, BaseProblem, SlotProblem string
-	// Unlogged is explained in Status.
+	// These are explained in Status.
 	Unlogged []string
+	Delays   []Delay
+	DayBytes int64
 	// Gaps is explained in State. HasGap is true while one of them awaits the next base backup.
 	Gaps   []restorepoint.Gap
 	HasGap bool
@@ -324,6 +328,7 @@ func (s *Shipper) Progress() Progress {
 	defer s.mu.Unlock()
 	status, runs := s.noteProgress(), s.source != nil
 	p := Progress{SafeUntil: s.safeUntil.UTC(), BaseProblem: s.baseProblem, Unlogged: status.Unlogged}
+	p.Delays, p.DayBytes = status.Delays, status.DayBytes
 	gap, hasGap := s.state.openGap()
 	p.Gaps, p.HasGap = s.state.Gaps, hasGap
 	if hasGap {

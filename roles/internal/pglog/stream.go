@@ -278,7 +278,7 @@ func (s *stream) isDue() bool {
 
 // release lets the server delete the WAL segments that the store has.
 func (s *stream) release() {
-	if s.History.segmentOf(s.tail.end) > s.kept {
+	if s.slot != nil && s.History.segmentOf(s.tail.end) > s.kept {
 		s.slot.offer(release{s.server, s.tail.end})
 		s.kept = s.tail.end
 	}

@@ -12,17 +12,23 @@ import (
 type Base struct {
 	History string
 	Start   uint64 // the position from which it needs the log
-	Bytes   int64  // the size of the server's databases
+	Bytes   int64  // the size of the server's databases, or 0 for a journal
+	// IsJournal is true if the log is the journal of a service's files.
+	IsJournal bool
 }
 
 const baseFormat = "%s %x %d"
 
 func (b Base) tag() string {
-	return logTag + "=" + strings.ReplaceAll(fmt.Sprintf(baseFormat, b.History, b.Start, b.Bytes), " ", ":")
+	name := logTag
+	if b.IsJournal {
+		name = journalTag
+	}
+	return name + "=" + strings.ReplaceAll(fmt.Sprintf(baseFormat, b.History, b.Start, b.Bytes), " ", ":")
 }
 
-func parseBase(value string) (b Base) {
-	value = strings.ReplaceAll(value, ":", " ")
+func parseBase(name, value string) (b Base) {
+	value, b.IsJournal = strings.ReplaceAll(value, ":", " "), name == journalTag
 	if _, err := fmt.Sscanf(value, baseFormat, &b.History, &b.Start, &b.Bytes); err != nil {
 		return Base{}
 	}

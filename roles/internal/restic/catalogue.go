@@ -20,7 +20,7 @@ func (l Listing) Catalogue(own restorepoint.Expectation) restorepoint.Catalogue 
 		c.Points = append(c.Points, restorepoint.Point{
 			ID: s.ID, Kind: s.kind(), Origin: s.Origin, Version: s.Version, Taken: s.Time, Began: s.Began,
 			Bytes:  cmp.Or(s.Base.Bytes, s.Bytes, s.Move),
-			IsMove: s.Move > 0, IsDiscarded: s.DiscardedBy != "", IsUnsound: s.Unsound,
+			IsMove: s.Move > 0, IsDiscarded: s.DiscardedBy != "", IsUnsound: s.Unsound, IsJournal: s.Base.IsJournal,
 		})
 	}
 	return c

@@ -12,6 +12,7 @@
 //	forgeyard-base     the snapshot is a base of a PostgreSQL's log (from feature version 13)
 //	forgeyard-interim  the snapshot is complete, and lies between two backups (from feature version 13)
 //	log=H:START:BYTES  the history of that log, the position from which the base needs it, and the databases' size
+//	journal=H:START:0  takes the place of log for the journal of files (from feature version 14)
 //	dump               a restore must load the snapshot
 //	began=MICROSECONDS the Unix time at which that dump began (older dumps lack it, and older programs ignore it)
 //	database=SYS:NAME  the system identifier of a server elsewhere, and the dumped database's name in hexadecimal

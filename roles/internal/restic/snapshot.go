@@ -21,6 +21,7 @@ const (
 	baseTag      = "forgeyard-base"
 	interimTag   = "forgeyard-interim"
 	logTag       = "log"
+	journalTag   = "journal"
 	dumpTag      = "dump"
 	beganTag     = "began"
 	databaseTag  = "database"
@@ -209,8 +210,8 @@ func (s *Snapshot) readTags(tags []string) {
 			s.Origin.Branched = timeIn(value)
 		case databaseTag:
 			s.Database = value
-		case logTag:
-			s.Base = parseBase(value)
+		case logTag, journalTag:
+			s.Base = parseBase(name, value)
 		case extraTag:
 			s.Extra = true
 		case unsoundTag:

@@ -41,6 +41,7 @@ type Point struct {
 	IsMove      bool // a move has taken it, so the fleet has not recorded it as a backup
 	IsDiscarded bool // it has data that a restore has replaced
 	IsUnsound   bool // it has an SQLite database that may be damaged
+	IsJournal   bool // its kind is WAL, and it has the changes of files
 	// Doubt says why the point is restored only if it is named, or is nil.
 	Doubt error
 

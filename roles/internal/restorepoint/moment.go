@@ -61,19 +61,37 @@ func (c Catalogue) atTimeOrLoss(points []Point, at time.Time) (Source, error) {
 	return end, nil
 }
 
-// atTime takes a moment of the WAL. Files have no WAL, so they get the last snapshot before that time.
+// atTime takes a moment of the WAL or of a journal. Files otherwise get the last point before that time, of any kind.
 func atTime(points []Point, at time.Time) (Source, error) {
 	source, err := inWAL(points, at)
-	hasWAL := slices.ContainsFunc(points, func(p Point) bool { return p.Kind == WAL || p.Kind == Dump })
-	if hasWAL {
+	missed, isMissed := errors.AsType[Unreachable](err)
+	isOfServer := func(p Point) bool { return p.Kind == WAL && !p.IsJournal || p.Kind == Dump }
+	if !isMissed || slices.ContainsFunc(points, isOfServer) {
 		return source, err
 	}
-	precedes := func(p Point) bool { return !p.IsUnsound && p.Doubt == nil && !p.Time().After(at) }
-	if i := slices.IndexFunc(points, precedes); i >= 0 {
-		return Source{Point: points[i]}, nil
+	last := matching(points, func(p Point) bool {
+		return !p.IsUnsound && p.Doubt == nil && !p.Time().After(at) && (p.Kind != WAL || p.isReplayable())
+	})
+	if len(last) == 0 {
+		return Source{}, Unreachable{Cause: "no snapshot precedes that moment", Nearest: nearest(points, at)}
 	}
-	return Source{}, Unreachable{Cause: "no snapshot precedes that moment", Nearest: nearest(points, at)}
+	source = Source{Point: slices.MaxFunc(last, func(a, b Point) int { return a.Time().Compare(b.Time()) })}
+	if source.Point.Kind == WAL {
+		source.Stop = stopAtEnd(source.Point)
+	}
+	if slices.ContainsFunc(last, func(p Point) bool { return p.IsJournal }) {
+		source.Loss = outsideJournal{missed}
+	}
+	return source, nil
 }
+
+// outsideJournal is the loss of files whose journal has not run at the wanted time.
+type outsideJournal struct{ Unreachable }
+
+func (outsideJournal) Error() string {
+	return "the journal does not have the moment that was asked for"
+}
+func (o outsideJournal) Unwrap() error { return o.Unreachable }
 
 // crossing is a place in the WAL at which the clock has passed the wanted time.
 type crossing struct {

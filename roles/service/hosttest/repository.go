@@ -5,6 +5,7 @@ package hosttest
 import (
 	"context"
 	"errors"
+	"io"
 	"iter"
 	"os"
 	"os/exec"
@@ -17,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/restic/restictest"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/identity"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/journal"
 	hostprocess "github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/sqlite"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -61,15 +63,18 @@ func (m *machine) Repository(a restic.Access, f folder.Folder, _ *hostprocess.Im
 	return restictest.Repository{Access: a, Source: string(f)}, nil
 }
 
-// WAL keeps the switches in the folder "log" of the repository, as if that were a bucket.
+// WAL keeps the switches and the journal in the folder "log" of the repository, as if that were a bucket.
 func (m *machine) WAL(address string, _ map[string]string, environment string) (pglog.Store, error) {
-	return folderStore(filepath.Join(strings.TrimPrefix(address, "rest:"), "log", environment)), nil
+	return folderStore(filepath.Join(restictest.Folder(address), "log", environment)), nil
 }
 
 type folderStore string
 
 func (dir folderStore) Put(_ context.Context, name string, content []byte) error {
 	file := filepath.Join(string(dir), name)
+	if _, err := os.Stat(filepath.Join(string(dir), "../../../hanging")); err == nil {
+		return errors.New("the bucket is away")
+	}
 	return errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, content, 0o600))
 }
 
@@ -97,7 +102,7 @@ func (dir folderStore) Delete(_ context.Context, names []string) (err error) {
 
 // Marks keeps the marks in the folder "marks" of the repository, as if that were a bucket.
 func (m *machine) Marks(address string, _ map[string]string, _ string) (identity.Marks, error) {
-	return marks(filepath.Join(strings.TrimPrefix(address, "rest:"), "marks")), nil
+	return marks(filepath.Join(restictest.Folder(address), "marks")), nil
 }
 
 type marks string
@@ -124,4 +129,10 @@ func (m *machine) SQLite(
 ) (sqlite.Report, error) {
 	job.Program, _ = exec.LookPath("sqlite3") // The job reports a missing program.
 	return job.Run(ctx)
+}
+
+func (m *machine) Journal(
+	_ context.Context, _ folder.Folder, _ *hostprocess.Image, job journal.Job, in io.Reader, out io.Writer,
+) error {
+	return job.Run(in, out)
 }

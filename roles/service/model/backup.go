@@ -68,6 +68,8 @@ type BackupSteps struct {
 	Kind BackupKind `json:"kind,omitempty"`
 	// SizeVaries accepts a snapshot that is much smaller than the one before it, as that of a queue may be.
 	SizeVaries bool `json:"size_varies,omitempty"`
+	// Continuous stores the changes of the files between two backups. It defaults to true.
+	Continuous *bool `json:"continuous,omitempty"`
 	// Check is a command that a drill runs on the restored data, after Load. The drill fails unless it exits with 0.
 	Check []string `json:"check,omitempty"`
 }
@@ -256,6 +258,8 @@ func (s Service) checkBackupKind() error {
 			b.Kind)
 	case len(b.Dump)+len(b.Load)+len(b.Volumes) > 0 || b.Stop:
 		return fmt.Errorf("backup.kind: %s stands for dump, load and volumes, and excludes stop; remove either kind or those fields", b.Kind)
+	case b.Kind == BackupPostgres && !b.isContinuous():
+		return errors.New("backup.continuous: only the journal of files can be turned off; remove this line")
 	case s.Volumes[DumpsVolume] == "":
 		return fmt.Errorf("backup.kind: the dump of %s needs a volume of its own; add dumps: /dumps to volumes", b.Kind)
 	case b.Kind == BackupRedis && s.Volumes[RedisVolume] == "":
@@ -312,5 +316,6 @@ func (s Service) CheckCopyIsSafe() error {
 
 // IsZero reports whether no backup step is configured. A zero BackupSteps does not affect the revision's id, because it is omitted from the hash.
 func (b BackupSteps) IsZero() bool {
-	return len(b.Dump)+len(b.Load)+len(b.Volumes)+len(b.Check) == 0 && !b.Stop && b.Kind == "" && !b.SizeVaries
+	return len(b.Dump)+len(b.Load)+len(b.Volumes)+len(b.Check) == 0 && !b.Stop && b.Kind == "" && !b.SizeVaries &&
+		b.Continuous == nil
 }

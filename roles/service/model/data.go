@@ -59,7 +59,7 @@ type BackupStatus struct {
 	Drill *DrillStatus `json:"drill,omitempty"`
 	// Interim is the last interim snapshot of volumes that have changed since Last.
 	Interim *Snapshot `json:"interim,omitempty"`
-	// Log is present for a service with backup: postgres.
+	// Log is present for a service with backup: postgres, and for one whose files have a journal.
 	Log *LogStatus `json:"log,omitempty"`
 }
 

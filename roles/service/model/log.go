@@ -67,7 +67,7 @@ type Span struct {
 	To   time.Time `json:"to"`
 }
 
-// LogStatus is the state of the continuous backup of a PostgreSQL.
+// LogStatus is the state of the continuous backup of a PostgreSQL, or of the journal of files.
 type LogStatus struct {
 	// Current is true while the log is stored within five seconds.
 	Current bool `json:"current,omitempty"`
@@ -80,13 +80,30 @@ type LogStatus struct {
 	IsLost bool `json:"lost,omitempty"`
 	// Problem says why the log is off or behind.
 	Problem string `json:"problem,omitempty"`
+	// Journal is true for files. Delays then names some that take longer, and DayBytes is about what the bucket has got
+	// in the last 24 hours.
+	Journal  bool    `json:"journal,omitempty"`
+	Delays   []Delay `json:"delays,omitempty"`
+	DayBytes int64   `json:"day_bytes,omitempty"`
+}
+
+// Exceptions returns the end of a sentence that names the Delays, or "".
+func (s LogStatus) Exceptions() (text string) {
+	separator, advice := ", except for ", ""
+	for _, d := range s.Delays {
+		text, separator = text+separator+d.String(), " and "
+		if d.IsDatabase && d.Every > 0 {
+			advice = "; SQLite is stored sooner in WAL mode, with a connection that stays open"
+		}
+	}
+	return text + advice
 }
 
 // Summary says in one line up to which moment the data is safe. `stamp` formats a time.
 func (s LogStatus) Summary(stamp func(time.Time) string) string {
 	switch {
 	case s.Current:
-		return "safe up to " + stamp(s.SafeUntil) + ", and stored within five seconds"
+		return "safe up to " + stamp(s.SafeUntil) + ", and stored within five seconds" + s.Exceptions()
 	case s.SafeUntil.IsZero():
 		return "none: " + s.Problem
 	}

@@ -188,7 +188,7 @@ func loosenService(name string, v *ron.Value) error {
 			v.Kind, v.Fields = ron.Map, []ron.Field{yamlfile.Field("http", *v)}
 		}
 	case "keep_alive", "single_page", "front_page", "request_log", "compress", "init", "home", "stop", "background",
-		"size_varies", "drill", "outbound":
+		"size_varies", "continuous", "drill", "outbound":
 		yamlfile.AsBool(v)
 	case "listen":
 		if yamlfile.WholeNumber.MatchString(v.Text) {

@@ -24,13 +24,15 @@ type Behavior struct {
 	NoConditions bool
 	// WriteInterval is the least time between two PUTs of one key. Earlier ones get 429, as from Cloudflare R2.
 	WriteInterval time.Duration
+	// Refuses answers every request with 503.
+	Refuses bool
 }
 
 // Counts summarizes the requests since the proxy started or was last reset.
 type Counts struct {
 	Requests int
 	Writes   int // Writes counts the PUT, POST and DELETE requests.
-	Refused  int // Refused counts the requests that the proxy itself answered with 501 or 429.
+	Refused  int // Refused counts the requests that the proxy itself answered with an error.
 	// Sequential is the number of round trips that a client had to wait for. That is the length of the longest chain of non-overlapping requests.
 	Sequential int
 }
@@ -150,6 +152,9 @@ func (p *Proxy) admit(r *http.Request) (delay time.Duration, refused *refusal, a
 
 // refuse returns the error response that p.behavior prescribes for r, or nil. The caller holds p.mu.
 func (p *Proxy) refuse(r *http.Request) *refusal {
+	if p.behavior.Refuses {
+		return &refusal{http.StatusServiceUnavailable, "ServiceUnavailable", "The service is down"}
+	}
 	if p.behavior.NoConditions && isConditionalWrite(r) {
 		return &refusal{http.StatusNotImplemented, "NotImplemented", "A header you provided implies functionality that is not implemented"}
 	}

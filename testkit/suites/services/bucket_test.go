@@ -40,12 +40,17 @@ type bucketTeam struct {
 	sites  int
 }
 
-func newBucketTeam(t testing.TB, opts fleet.Options, behavior farbucket.Behavior) *bucketTeam {
+func newProxiedBucket(t testing.TB, behavior farbucket.Behavior) (miniotest.Bucket, *farbucket.Proxy) {
 	// Connect the proxy directly to MinIO, because miniotest's own front server opens a new connection for each request.
 	var server atomic.Pointer[string]
-	locked := miniotest.New(t, func(r *http.Response) error { server.Store(&r.Request.URL.Host); return nil })
+	bucket := miniotest.New(t, func(r *http.Response) error { server.Store(&r.Request.URL.Host); return nil })
 	t.Cleanup(miniotest.Stop)
-	m := &bucketTeam{proxy: farbucket.New(t, *server.Load(), behavior), client: locked.Client, bucket: locked.Name + "-store"}
+	return bucket, farbucket.New(t, *server.Load(), behavior)
+}
+
+func newBucketTeam(t testing.TB, opts fleet.Options, behavior farbucket.Behavior) *bucketTeam {
+	locked, proxy := newProxiedBucket(t, behavior)
+	m := &bucketTeam{proxy: proxy, client: locked.Client, bucket: locked.Name + "-store"}
 	require.NoError(t, m.client.MakeBucket(t.Context(), m.bucket, minio.MakeBucketOptions{}))
 	opts.CAS = "s3://" + m.bucket + "/fleet?insecure=true&endpoint=" + m.proxy.Addr
 	opts.Env = []string{"AWS_ACCESS_KEY_ID=" + miniotest.AccessKey, "AWS_SECRET_ACCESS_KEY=" + miniotest.SecretKey}

@@ -89,7 +89,8 @@ func newRecipeTeam(t *testing.T, rt *runtimes.Runtime, writer string) recipeTeam
 	m.write("service.yaml", recipeShop)
 	require.Contains(t, m.sh("forgeyard ship shop/production --settings production.yaml --commit none --version 1; forgeyard env receipt shop/production"),
 		"db/production", "the migration has a backup")
-	t.Log(m.sh(writer + " recipe redis redis/production --app shop/production\n" + inTest("redis", tools) + "redis/install.sh"))
+	t.Log(m.sh(writer + " recipe redis redis/production --app shop/production --backups none\n" +
+		inTest("redis", tools) + "redis/install.sh"))
 	return m
 }
 

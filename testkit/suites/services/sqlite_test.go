@@ -86,7 +86,7 @@ func TestSQLiteIsBackedUpSoundlyUnderABusyWriter(t *testing.T) {
 			m.sh("rm -r copy")
 		}
 		require.NoFileExists(t, filepath.Join(m.folder, "volumes/storage/errors"))
-		require.NoDirExists(t, filepath.Join(m.folder, "restic/copies"))
+		require.NoDirExists(t, filepath.Join(m.folder, "restic/sqlite/copies"))
 	}, runtimes.Podman)
 }
 

@@ -1,5 +1,5 @@
 // Package restictest simulates a repository for tests in virtual time, which cannot run restic. The repository is a real folder:
-// the one that follows "rest:" in its address. Opening it takes two seconds.
+// the one that follows "rest:" or "s3:" in its address. Opening it takes two seconds.
 // The repository does not answer while the folder has a file named "hanging".
 package restictest
 
@@ -26,7 +26,12 @@ type Repository struct {
 }
 
 func (r Repository) path(elem ...string) string {
-	return filepath.Join(strings.TrimPrefix(r.Address, "rest:"), filepath.Join(elem...))
+	return filepath.Join(Folder(r.Address), filepath.Join(elem...))
+}
+
+// Folder returns that of a repository's address.
+func Folder(address string) string {
+	return strings.TrimPrefix(strings.TrimPrefix(address, "rest:"), "s3:")
 }
 
 func (r Repository) open(ctx context.Context) error {
@@ -56,7 +61,7 @@ func (r Repository) Backup(ctx context.Context, c restic.Contents) (restic.Snaps
 	now := time.Now().UTC()
 	s := restic.Snapshot{ID: fmt.Sprintf("%08x", uint32(now.UnixMilli())), Time: now, Origin: r.Origin, Dump: c.Dump, Extra: c.Extra, Version: c.Version}
 	s.Move, s.Migrations, s.Unsound, s.DiscardedBy = c.Move, c.Migrations, c.Unsound, c.DiscardedBy
-	s.Interim, s.Began = c.Interim, c.Began
+	s.Interim, s.Began, s.Base = c.Interim, c.Began, c.Base
 	var err error
 	for _, path := range c.Paths {
 		source := os.DirFS(filepath.Join(r.Source, c.Root, path))
@@ -95,6 +100,8 @@ func (r Repository) List(ctx context.Context) (l restic.Listing, err error) {
 		var s restic.Snapshot
 		if text, err := os.ReadFile(file); err != nil || json.Unmarshal(text, &s) != nil {
 			l.Unreadable = filepath.Base(file)
+		} else if s.Base.IsJournal {
+			l.Bases = append(l.Bases, s)
 		} else if s.Interim {
 			l.Interim = append(l.Interim, s)
 		} else {

@@ -28,8 +28,11 @@ var floor = []Capability{
 	"offline-copies", "closed-writes", "log", "interim-backups",
 }
 
+// Journal is the capability to store and to replay the journal of files, and to turn it off.
+const Journal Capability = "journal"
+
 // feature14 lists the capabilities that feature version 14 added.
-var feature14 = []Capability{}
+var feature14 = []Capability{Journal}
 
 // Capabilities lists the features that the keeper in this binary supports.
 func Capabilities() []Capability { return slices.Concat(floor, feature14) }
@@ -46,8 +49,13 @@ func (c Capability) Feature() fsm.FeatureVersion {
 	return fsm.Feature14
 }
 
-// Needs lists what a keeper must be able to do, beyond the floor, to run a revision. No field needs more yet.
-func Needs(model.Revision) []Capability { return nil }
+// Needs lists what a keeper must be able to do, beyond the floor, to run a revision.
+func Needs(r model.Revision) []Capability {
+	if r.Service.Backup.Continuous != nil {
+		return []Capability{Journal}
+	}
+	return nil
+}
 
 // Missing returns the capabilities that are needed but not listed in `has`.
 func Missing(has []string, needs ...Capability) (missing []string) {

@@ -32,6 +32,7 @@ var fieldsOf = map[Capability]string{
 		proxy.timeout proxy.keep_alive proxy.error_page proxy.single_page proxy.single_page_except proxy.request_log
 		proxy.cache_control proxy.compress
 		backup.dump backup.load backup.volumes backup.stop backup.kind backup.size_varies backup.check`,
+	Journal: "backup.continuous",
 }
 
 // examples returns one JSON document for each field of type t, including nested fields. Each document sets only that field.

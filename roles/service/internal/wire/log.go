@@ -37,6 +37,10 @@ type LogReport struct {
 
 	// Gaps lists what the spans of the last base may offer although it cannot be restored.
 	Gaps []restorepoint.Gap `json:"gaps,omitempty"`
+
+	// These are set for a journal; see model.LogStatus.
+	Delays   []model.Delay `json:"delays,omitempty"`
+	DayBytes int64         `json:"day_bytes,omitempty"`
 }
 
 // MaxSpans and MaxUnlogged limit the lists of a LogResult.

@@ -41,7 +41,11 @@ def up(request):
 
 
 def order(request):
-    purchase = Purchase.objects.create(reference=request.META["QUERY_STRING"])
+    reference = request.META["QUERY_STRING"]
+    if os.access("/www/uploads", os.W_OK):
+        with open("/www/uploads/" + reference, "w") as receipt:
+            receipt.write(reference)
+    purchase = Purchase.objects.create(reference=reference)
     return HttpResponse(f"stored {purchase.id}\n")
 
 

@@ -5,6 +5,7 @@ package servicecmd
 import (
 	"time"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/typedtime"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -38,5 +39,9 @@ func logFacts(log *model.LogStatus) [][2]string {
 	if log == nil {
 		return nil
 	}
-	return [][2]string{{"continuous", log.Summary(shell.Stamp)}, {"any moment", log.Restorable(shell.Stamp)}}
+	facts := [][2]string{{"continuous", log.Summary(shell.Stamp)}, {"any moment", log.Restorable(shell.Stamp)}}
+	if log.DayBytes > 0 {
+		facts = append(facts, [2]string{"journal", "about " + render.Bytes(log.DayBytes) + " in the last day"})
+	}
+	return facts
 }

@@ -238,7 +238,11 @@ func (a API) restoreRequest(ctx context.Context, p place, version string, t reco
 	t.OldHomeIsOff = t.OldHomeIsOff || p.homeIsRemoved()
 	confirmed := t
 	confirmed.OldHomeIsOff = true
-	if obstacle := p.RestoreObstacle(p.Environment, confirmed, request.Selector, wire.Needs(revision)); obstacle != "" {
+	needs := wire.Needs(revision)
+	if (t.Newest || model.IsMoment(t.Snapshot)) && revision.Service.HasJournal() && len(p.LastBackup.Log.Spans) > 0 {
+		needs = append(needs, wire.Journal) // An older keeper would silently take the last snapshot.
+	}
+	if obstacle := p.RestoreObstacle(p.Environment, confirmed, request.Selector, needs); obstacle != "" {
 		return request, model.ErrState.Because("%s", obstacle).Hinted("nothing was changed; see: forgeyard host list")
 	}
 	return request, p.requireOldHomeOff(t.To, t.OldHomeIsOff)

@@ -40,7 +40,7 @@ func (a API) recorded(ctx context.Context, p place) (r record.Recorded, wal *mod
 		r.Interims = []model.Snapshot{last.Interim}
 	}
 	if wal, err = a.logStatus(ctx, p.Snapshot, p.Environment); wal != nil {
-		r.Spans = wal.Spans
+		r.Spans, r.IsJournal = wal.Spans, wal.Journal
 	}
 	return r, wal, err
 }
@@ -69,7 +69,7 @@ func (p place) wantsLatestWrites(t record.Restore) bool {
 	if t.Action != model.Restore || t.Snapshot != "" || t.Of != p.Name {
 		return false
 	}
-	isBroken := p.Serves() && p.KeepsLog() && !p.Reports[t.To].Healthy && !p.LogReport().Current
+	isBroken := p.Serves() && p.KeepsLog() && !p.HasJournal() && !p.Reports[t.To].Healthy && !p.LogReport().Current
 	return !p.backsUpOn(t.To) || isBroken
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
@@ -179,6 +180,10 @@ func storableData(r *wire.Report) (texts []*string) {
 		l.Unlogged = l.Unlogged[:min(len(l.Unlogged), wire.MaxUnlogged)]
 		for i := range l.Unlogged {
 			texts = append(texts, &l.Unlogged[i])
+		}
+		l.Delays = l.Delays[:min(len(l.Delays), pglog.MaxDelays)]
+		for i := range l.Delays {
+			texts = append(texts, &l.Delays[i].Path, &l.Delays[i].Problem)
 		}
 		l.Gaps = l.Gaps[:min(len(l.Gaps), restorepoint.MaxGaps)]
 		for i := range l.Gaps {

@@ -1,4 +1,4 @@
-// This file raises the alarms of a PostgreSQL's log.
+// This file raises the alarms of a PostgreSQL's log, and of the journal of files.
 
 package judge
 
@@ -37,6 +37,10 @@ func (p Place) judgeLog(j *Judgement) {
 	case report.SlotProblem != "":
 		problem.About, problem.Detail = "slot", "the server may retain WAL that the bucket has: "+report.SlotProblem
 		problem.Fix = "fix the cause; the host tries again every two seconds"
+	case len(report.Delays) > 0 && report.Delays[0].Problem != "":
+		problem.About, problem.Detail = "file", "the journal has lacked the changes of "+report.Delays[0].String()+
+			" for more than ten minutes"
+		problem.Fix = "keep such a file outside of the volumes, or write backup: {continuous: false} in service.yaml"
 	case report.Current && report.BaseProblem != "":
 		problem.About, problem.Detail = "base", "the log has no new base, so its replay grows: "+report.BaseProblem
 		problem.Fix = "fix the cause, and try again: forgeyard env tasks " + p.Name + " --run " + model.BackupBaseTask

@@ -10,10 +10,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// watchesChanges reports whether a host is to ask for interim backups. They begin after the first backup, which shows
-// that the repository exists. They pause while the backups are in doubt, because nothing may be deleted then.
+// watchesChanges reports whether a host is to ask for interim backups, for want of a journal. They begin after the
+// first backup, which shows that the repository exists. They pause while the backups are in doubt, because nothing may
+// be deleted then.
 func (p *Planner) watchesChanges(h model.Host) bool {
-	if p.Home.Host != h.Name || p.Deleted || p.IsExternal() || p.Served == nil {
+	if p.Home.Host != h.Name || p.Deleted || p.IsExternal() || p.Served == nil || p.logOn(h) != "" {
 		return false
 	}
 	return p.Served.Revision.Service.AllowsInterims() && p.NewestBackup() != nil && p.LastBackup.Problem(p.Name) == ""

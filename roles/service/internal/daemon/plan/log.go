@@ -1,8 +1,10 @@
-// This file orders the log of a PostgreSQL, requests its bases, and records what its tasks have found.
+// This file orders the log of a PostgreSQL or the journal of files, requests its bases, and records what its tasks have
+// found.
 
 package plan
 
 import (
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -10,7 +12,8 @@ import (
 
 // logOn returns the repository in which a host is to store the log, or "".
 func (p *Planner) logOn(h model.Host) string {
-	if !p.MayKeepLog() || p.Home.Host != h.Name {
+	lacksJournal := p.term.Feature < fsm.Feature14 || !wire.Can(h, wire.Journal)
+	if !p.MayKeepLog() || p.Home.Host != h.Name || p.HasJournal() && lacksJournal {
 		return ""
 	}
 	return p.Settings.Backup.Repository

@@ -16,6 +16,7 @@ import (
 type Recorded struct {
 	Snapshots, Interims []model.Snapshot // newest first
 	Spans               []model.Span     // from old to new
+	IsJournal           bool             // whether the spans are those of files
 }
 
 // Catalogue returns the points. The record has no origins and no positions, so only their order is true.
@@ -27,7 +28,8 @@ func (r Recorded) Catalogue() restorepoint.Catalogue {
 		readings := []restorepoint.Reading{{Time: span.From, From: from, To: from}, {Time: span.To, From: to, To: to}}
 		c.Points = append(c.Points, restorepoint.Point{
 			ID: fmt.Sprint("span ", i, "."), Kind: restorepoint.WAL, Origin: own, Taken: span.From,
-			Span: restorepoint.Span{Start: from, First: from, Last: to, Readings: readings},
+			IsJournal: r.IsJournal,
+			Span:      restorepoint.Span{Start: from, First: from, Last: to, Readings: readings},
 		})
 	}
 	own.Number = uint64(len(r.Snapshots) + len(r.Interims))

@@ -55,8 +55,16 @@ func (e *Environment) isPostgres() bool {
 	return isBackedUp && !e.IsExternal() && e.Served.Revision.Service.HasLog()
 }
 
+// HasJournal reports whether the environment backs up a service whose log would be the journal of its files.
+func (e *Environment) HasJournal() bool {
+	isBackedUp := e.Settings.Backup != nil && !e.Deleted && e.Served != nil
+	return isBackedUp && !e.IsExternal() && e.Served.Revision.Service.HasJournal()
+}
+
 // MayKeepLog reports whether the environment's service and repository allow a log.
-func (e *Environment) MayKeepLog() bool { return e.isPostgres() && e.Settings.Backup.TakesLog() }
+func (e *Environment) MayKeepLog() bool {
+	return (e.isPostgres() || e.HasJournal()) && e.Settings.Backup.TakesLog()
+}
 
 // LacksBucket reports whether only its repository keeps the environment from having a log.
 func (e *Environment) LacksBucket() bool { return e.isPostgres() && !e.MayKeepLog() }
@@ -96,10 +104,10 @@ func (e *Environment) NewestRestorable() (id string, requested time.Time) {
 	return e.LastBackup.Taken.ID, e.LastBackup.At
 }
 
-// LogStatus returns the log as the API shows it, or nil for any service but PostgreSQL. Its environment must have
-// a backup.
+// LogStatus returns the log as the API shows it, or nil for a service that is no PostgreSQL and has no journal. Its
+// environment must have a backup.
 func (s Snapshot) LogStatus(e *Environment) *model.LogStatus {
-	if !e.isPostgres() {
+	if !e.isPostgres() && !e.KeepsLog() {
 		if !e.IsExternal() && !e.Deleted && e.Served != nil && e.Served.Revision.Service.ResemblesPostgres() {
 			return &model.LogStatus{Problem: "it needs an image with the line backup: postgres in service.yaml"}
 		}
@@ -107,6 +115,7 @@ func (s Snapshot) LogStatus(e *Environment) *model.LogStatus {
 	}
 	recorded, report, home := e.LastBackup.In(e.Settings.Backup.Repository).Log, e.LogReport(), s.Host(e.Home.Host)
 	status := &model.LogStatus{Current: report.Current && home.Present, Unlogged: recorded.Unlogged}
+	status.Journal, status.Delays, status.DayBytes = e.HasJournal(), report.Delays, report.DayBytes
 	if report.Unlogged != nil {
 		status.Unlogged = report.Unlogged
 	}

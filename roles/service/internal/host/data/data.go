@@ -3,7 +3,7 @@
 //
 //	changes     finds the commits that have deleted or overwritten rows
 //	restore     checks, fills, verifies and switches the data of a restore, and runs drills
-//	backup      takes dumps, snapshots, base backups and restore points, and ships the WAL
+//	backup      takes dumps, snapshots, base backups and restore points, and ships the WAL or the journal
 //	scratch     runs a second server without a network, and fills it by a load or a replay
 //	guard       keeps the record of the home, and swaps the volumes
 //	repository  opens restic and the object store

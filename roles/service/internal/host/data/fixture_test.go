@@ -30,6 +30,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/workspace"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/journal"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/secrets"
@@ -221,6 +222,10 @@ func (w watched) Backup(ctx context.Context, c restic.Contents) (restic.Snapshot
 		return restic.Snapshot{}, err
 	}
 	return w.Repository.Backup(ctx, c)
+}
+
+func (f *fixture) Journal(context.Context, folder.Folder, *process.Image, journal.Job, io.Reader, io.Writer) error {
+	return errors.ErrUnsupported
 }
 
 func (f *fixture) SQLite(

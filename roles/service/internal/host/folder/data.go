@@ -57,7 +57,7 @@ func (f Folder) Fingerprint() string { return f.Restic("fingerprint") }
 func (f Folder) Databases() string { return f.Restic("databases") }
 
 // Copies returns the folder that holds the copies of SQLite databases while a backup runs.
-func (f Folder) Copies() string { return f.Restic("copies") }
+func (f Folder) Copies() string { return f.Restic("sqlite", "copies") }
 
 const scratchName = "drill-scratch"
 

@@ -81,6 +81,9 @@ func (m *Machine) Replace(healthy []string) error {
 	if r.runs != len(r.lasting) || len(r.inherited) > 0 {
 		return keeper.ErrBusy
 	}
+	for stop := range r.yielding {
+		(*stop)()
+	}
 	will := new(inherit.Will)
 	defer will.Close()
 	e := estate{Lock: will.Add(m.lock), Processes: map[string]inheritedProcess{}, Healthy: healthy}

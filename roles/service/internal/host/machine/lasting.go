@@ -24,6 +24,8 @@ type running struct {
 	runs      int
 	lasting   map[string]*supervised // the running supervisors, by Command.Key
 	inherited map[string]*supervised // inherited holds the processes left by the keeper's previous binary, until a call to Run adopts them.
+	// yielding has a function for each helper that an upgrade may end. It returns once that has exited.
+	yielding map[*func()]bool
 }
 
 // identity describes a supervisor process, so that an upgraded keeper can adopt it. The process's pipes are passed separately.
@@ -59,6 +61,26 @@ func (r *running) enter(key string) (inherited *supervised, leave func()) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.runs--
+	}
+}
+
+// enterYielding is like enter for a helper that an upgrade ends, by cancelling the returned context.
+func (r *running) enterYielding(ctx context.Context) (_ context.Context, leave func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	exited := make(chan struct{})
+	stop := new(func() { cancel(); <-exited })
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.yielding == nil {
+		r.yielding = map[*func()]bool{}
+	}
+	r.yielding[stop] = true
+	return ctx, func() {
+		cancel()
+		close(exited)
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		delete(r.yielding, stop)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"sync"
 	"syscall"
 	"time"
 
@@ -72,7 +73,7 @@ func (m *Machine) prepare(ctx context.Context, c process.Command) (user account,
 		if err != nil {
 			return user, release, fmt.Errorf("the environment's user is being changed: %w", err)
 		}
-		release = unlock
+		release = sync.OnceFunc(unlock)
 		if c.Warn != nil {
 			if shortage := m.users.shortage(); shortage != "" {
 				c.Warn(wire.WarnFewUsers, shortage)

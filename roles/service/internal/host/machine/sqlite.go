@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -35,23 +36,33 @@ func (m *Machine) SQLite(
 		return report, err
 	}
 	job.Program, _ = exec.LookPath("sqlite3") // The job reports a missing program for each database that it finds.
-	answer, complaint := tail.New(64<<20), tail.New(1000)
-	c := process.Command{
-		Dir: string(f), Folder: f, Started: func() {}, Env: podmanVariables(),
-		Attached: &process.Attachment{Input: bytes.NewReader(job.Input()), Output: answer, Errors: complaint},
-	}
+	var argv []string
 	if a := (resticAccess{Folder: f, Image: image}); m.confines(a) {
-		c.Argv, err = confinedSQLite(a, job, user)
+		argv, err = confinedSQLite(a, job, user)
 	} else {
-		c.Argv, err = m.plainSQLite(a, job)
+		argv, err = m.plainHelper(a, job.Args())
+	}
+	answer := tail.New(64 << 20)
+	if err == nil {
+		err = m.runHelper(ctx, f, argv, bytes.NewReader(job.Input()), answer)
 	}
 	if err != nil {
 		return report, err
 	}
-	if err := m.start(ctx, c, account{name: "forgeyard"}, nil); err != nil {
-		return report, fmt.Errorf("%w: %s", err, bytes.TrimSpace(complaint.Bytes()))
-	}
 	return report, json.Unmarshal(answer.Bytes(), &report)
+}
+
+// runHelper runs a command line that starts Forgeyard's binary in a child mode.
+func (m *Machine) runHelper(ctx context.Context, f folder.Folder, argv []string, in io.Reader, out io.Writer) error {
+	complaint := tail.New(1000)
+	c := process.Command{
+		Argv: argv, Dir: string(f), Folder: f, Started: func() {}, Env: podmanVariables(),
+		Attached: &process.Attachment{Input: in, Output: out, Errors: complaint},
+	}
+	if err := m.start(ctx, c, account{name: "forgeyard"}, nil); err != nil {
+		return fmt.Errorf("%w: %s", err, bytes.TrimSpace(complaint.Bytes()))
+	}
+	return nil
 }
 
 func confinedSQLite(a resticAccess, job sqlite.Job, user account) ([]string, error) {
@@ -76,7 +87,7 @@ func confinedSQLite(a resticAccess, job sqlite.Job, user account) ([]string, err
 	return spec.Command(), err
 }
 
-func (m *Machine) plainSQLite(a resticAccess, job sqlite.Job) ([]string, error) {
+func (m *Machine) plainHelper(a resticAccess, args []string) ([]string, error) {
 	prefix, self, err := m.unconfined(a)
-	return slices.Concat(prefix, []string{self}, job.Args()), err
+	return slices.Concat(prefix, []string{self}, args), err
 }

@@ -15,7 +15,7 @@ secrets: [REDISCLI_AUTH]
 # Redis runs as the user redis, and reads its configuration from standard input, so that ps does not show the password.
 # It loads the image's modules, such as JSON and search.
 # It appends each write to a file, which it syncs every second. It evicts no key, because a key may be a worker's job.
-# A restore brings back only the dump. Redis would ignore that beside its append-only file, so the dump becomes that file.
+# A restore brings back that file from the journal, or else a dump. Redis would ignore a dump, so that becomes the file.
 run: |
   [ -e /data/appendonlydir ] || [ -e /data/appendonly.aof ] || [ ! -e /dumps/dump.rdb ] || cp /dumps/dump.rdb /data/appendonly.aof
   chown -R redis /data

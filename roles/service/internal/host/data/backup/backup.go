@@ -58,7 +58,7 @@ func (b *Backups) Run(ctx context.Context, job tasks.BackupJob) (result *wire.Ba
 		if result, err = b.markPoint(ctx, job); err == nil || ctx.Err() != nil {
 			return result, err
 		}
-		_, _ = fmt.Fprintf(job.Log, "== a dump takes the place of the restore point: %v\n", err)
+		_, _ = fmt.Fprintf(job.Log, "== a backup takes the place of the restore point: %v\n", err)
 		job.Task = model.BackupTask
 	}
 	job.Stopped = job.Stopped && job.Revision.External == nil // An external database goes on changing.

@@ -78,7 +78,9 @@ func (b *Backups) runBase(
 
 // withLogResult adds what a task has found to its result, unless the log has no base.
 func (b *Backups) withLogResult(ctx context.Context, r *wire.BackupResult, found wire.LogResult) *wire.BackupResult {
-	if shipment, err := b.wal.Running(); err == nil {
+	if shipment, err := b.wal.Running(); err == nil && shipment.History().IsJournal {
+		r.Log = &found
+	} else if err == nil {
 		b.wal.LearnRelations(ctx)
 		found.Unlogged, _ = shipment.Server().Unlogged(ctx)       // A restore point and a replay ask again.
 		found.Settings, _ = shipment.Server().SettingsDigest(ctx) // The next backup asks again.
@@ -96,6 +98,9 @@ func (b *Backups) takeBase(ctx context.Context, repo restic.Repository, job task
 	taken, err := b.wal.shipper.TakeBase(ctx, pglog.BaseJob{
 		Repository: repo, Store: store, Expires: mayExpire(job.Repository),
 		Copy: func(ctx context.Context, shipment *pglog.Shipment) (restic.Snapshot, pglog.Position, error) {
+			if shipment.History().IsJournal {
+				return b.copyVolumes(ctx, repo, job, store, shipment)
+			}
 			return b.copyServer(ctx, repo, job, store, shipment)
 		},
 	})
@@ -137,7 +142,7 @@ func (b *Backups) copyServer(
 		return snapshot, 0, err
 	}
 	end, err = shipment.Server().TakeBase(ctx, store, history, func(files pglog.Files) error {
-		if err := b.writeFacts(rev, history, files, collation, needs); err != nil {
+		if err := b.writeFacts(serverFacts(rev, history, files, collation, needs)); err != nil {
 			return err
 		}
 		isDumps := func(name string) bool { return name == model.DumpsVolume }
@@ -164,10 +169,9 @@ func checkTablespaces(ctx context.Context, server pglog.Server, s model.Service)
 	return err
 }
 
-// writeFacts writes a file that restic can read. Only the keeper may enter the folder above it.
-func (b *Backups) writeFacts(
+func serverFacts(
 	rev model.Revision, history pglog.History, files pglog.Files, c pglog.Collation, needs pglog.Needs,
-) error {
+) repository.BaseFacts {
 	s := rev.Service
 	facts := repository.BaseFacts{
 		History: history, Directory: files.Directory, Architecture: runtime.GOARCH, Collation: c, Needs: needs,
@@ -176,6 +180,11 @@ func (b *Backups) writeFacts(
 	if rev.Pull {
 		facts.Image = s.Image
 	}
+	return facts
+}
+
+// writeFacts writes a file that restic can read. Only the keeper may enter the folder above it.
+func (b *Backups) writeFacts(facts repository.BaseFacts) error {
 	text, _ := json.Marshal(facts) // Marshal cannot fail for strings and numbers.
 	dir := filepath.Join(string(b.Folder), folder.BaseName)
 	if err := errors.Join(os.MkdirAll(dir, 0o755), os.Chmod(dir, 0o755)); err != nil {
@@ -200,14 +209,16 @@ func (b *Backups) markPoint(ctx context.Context, job tasks.BackupJob) (*wire.Bac
 	if p := b.wal.shipper.Progress(); p.HasGap {
 		return nil, errors.New(p.Problem)
 	}
-	tables, err := shipment.Server().Unlogged(ctx)
-	if err != nil {
-		return nil, err
+	if !shipment.History().IsJournal {
+		tables, err := shipment.Server().Unlogged(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if len(tables) > 0 {
+			return nil, fmt.Errorf("the log lacks the rows of the unlogged table %s", tables[0])
+		}
+		b.wal.LearnRelations(ctx) // The migration may drop a new table.
 	}
-	if len(tables) > 0 {
-		return nil, fmt.Errorf("the log lacks the rows of the unlogged table %s", tables[0])
-	}
-	b.wal.LearnRelations(ctx) // The migration may drop a new table.
 	target, err := Mark(ctx, shipment, job.Repository.Note)
 	if err != nil {
 		return nil, err

@@ -37,7 +37,7 @@ func (l *WAL) LearnRelations(ctx context.Context) (all []pglog.Relation) {
 	if history := l.shipper.State().History.ID; json.Unmarshal(text, &seen) != nil || seen.History != history {
 		seen = seenRelations{History: history}
 	}
-	if shipment, err := l.Running(); err == nil {
+	if shipment, err := l.Running(); err == nil && !shipment.History().IsJournal {
 		if err := l.addRelations(ctx, shipment.Server(), &seen); err != nil {
 			l.Logger.Warn("cannot record the names of the tables, so env changes may lack some", "err", err)
 		}
@@ -72,7 +72,7 @@ func (l *WAL) addRelations(ctx context.Context, server pglog.Server, seen *seenR
 // Stored returns the present history with its store.
 func (l *WAL) Stored(ctx context.Context) (pglog.Store, pglog.History, error) {
 	history := l.shipper.State().History
-	if history.ID == "" {
+	if history.ID == "" || history.IsJournal {
 		return nil, history, errors.New("this host stores no WAL of it; that needs backup: postgres in a container, " +
 			"an s3: repository, and a first backup")
 	}

@@ -117,8 +117,8 @@ func (d *Databases) prepareCopies(job *sqlite.Job) error {
 		return nil
 	}
 	d.removeCopies()
-	// Only the keeper may enter the parent, because the copies have the modes of their originals.
-	err := errors.Join(os.MkdirAll(d.Folder.Restic(), 0o700), os.Mkdir(job.Copies, 0o755))
+	// Only the keeper may enter restic's folder, because the copies have the modes of their originals.
+	err := errors.Join(os.MkdirAll(d.Folder.Restic(), 0o700), os.MkdirAll(job.Copies, 0o755))
 	free, _ := d.Machine.DiskFree(job.Copies) // Without an answer, a copy that does not fit fails by itself.
 	job.Spare = workspace.SpareOf(free)
 	return err
@@ -141,23 +141,22 @@ func (d *Databases) recordDatabases(list sqlite.List) {
 }
 
 // Learn records the sound databases in a restore's download, so that a new home knows them before its first
-// backup. It returns them.
-func (d *Databases) Learn(ctx context.Context, o wire.Rollout) sqlite.List {
+// backup. Only the damage of those that are `expected` to be sound is a failure in the report.
+func (d *Databases) Learn(ctx context.Context, o wire.Rollout, expected sqlite.List) (report sqlite.Report) {
 	download := folder.Folder(d.Folder.Restoring(o.ID))
-	job := sqlite.Job{Root: string(download), Paths: workspace.PresentPaths(download)}
-	var report sqlite.Report
-	if MayHaveDatabases(download, job.Paths) {
+	job := sqlite.Job{Root: string(download), Paths: workspace.PresentPaths(download), Known: expected}
+	if len(expected) > 0 || MayHaveDatabases(download, job.Paths) {
 		var err error
-		if report, err = d.Run(ctx, o.Candidate.Revision, job, io.Discard); err != nil {
+		if report, err = d.Run(ctx, o.Candidate.Revision, job, io.Discard); err != nil && len(report.Failed) == 0 {
 			d.Logger.Warn("cannot check the restored SQLite databases", "err", err)
-			return nil
+			return sqlite.Report{}
 		}
 	}
 	known, _ := KnownDatabases(d.Folder)
 	known = append(known, report.Known...)
 	slices.Sort(known)
 	d.recordDatabases(slices.Compact(known))
-	return report.Known
+	return report
 }
 
 // MayHaveDatabases saves most backups the helper process. A rootless keeper may not read a container's folders.

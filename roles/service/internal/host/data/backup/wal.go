@@ -1,4 +1,5 @@
-// This file runs the shipper of a PostgreSQL's WAL beside the service, and stores its state.
+// This file runs the shipper of a PostgreSQL's WAL, or of the journal of files, beside the service, and stores its
+// state.
 
 package backup
 
@@ -37,6 +38,8 @@ type WAL struct {
 	workspace.Workspace
 	shipper *pglog.Shipper
 	hasSlot atomic.Bool // whether log.json exists, which it does until the last slot is dropped
+	// isJournal is true if the last source was a journal, which has no slot and does not outlast the keeper.
+	isJournal atomic.Bool
 
 	learning sync.Mutex // held while the file of the relations is used
 
@@ -81,6 +84,9 @@ func (l *WAL) Load() {
 }
 
 func (l *WAL) save(s pglog.State) error {
+	if l.isJournal.Load() && !l.hasSlot.Load() {
+		return nil
+	}
 	state := walState{State: s}
 	if s.History.ID != "" {
 		state.Repository = l.repository()
@@ -122,17 +128,25 @@ func (l *WAL) Follow(address string) {
 
 // Advance follows the service. The receiver outlasts a shutdown of the server, which waits for it.
 func (l *WAL) Advance(f guard.Facts, mayServe bool) {
-	if !f.Stopped && (!mayServe || f.Base == nil) {
+	mayRun := mayServe && f.Base != nil
+	if !f.Stopped && !mayRun {
 		return
 	}
+	// A journal goes on while the service restarts, because a migration or a task may write meanwhile.
+	keepsJournal := mayRun && f.Base.Revision.Service.HasJournal() && l.repository() != ""
 	l.mu.Lock()
-	l.isServing = !f.Stopped
+	l.isServing = !f.Stopped || keepsJournal
 	l.mu.Unlock()
-	if f.Stopped || !l.hasSlot.Load() && !(f.Base.Revision.Service.HasLog() && f.Base.Revision.External == nil) {
+	switch {
+	case keepsJournal:
+		l.isJournal.Store(true)
+		l.shipper.Serve(journalOf(l.Workspace, f.Base.Revision))
+	case f.Stopped || !l.hasSlot.Load() && !(f.Base.Revision.Service.HasLog() && f.Base.Revision.External == nil):
 		l.shipper.Serve(nil)
-		return
+	default:
+		l.isJournal.Store(false)
+		l.shipper.Serve(l.sourceOf(f.Base))
 	}
-	l.shipper.Serve(l.sourceOf(f.Base))
 }
 
 func (l *WAL) sourceOf(i *wire.Instance) *pglog.Source {
@@ -165,7 +179,7 @@ func (l *WAL) Running() (*pglog.Shipment, error) { return l.shipper.Running() }
 // HasAllData reports whether the WAL can stand in for a backup of the data that a restore is about to replace.
 func (l *WAL) HasAllData(ctx context.Context) bool {
 	shipment, err := l.Running()
-	if err != nil || l.shipper.Progress().HasGap {
+	if err != nil || l.shipper.Progress().HasGap || shipment.History().IsJournal {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, workspace.AskLimit)
@@ -201,7 +215,12 @@ func (l *WAL) Report() *wire.LogReport {
 	}
 	p := l.shipper.Progress()
 	r := &wire.LogReport{History: p.History, Current: p.Current, BaseProblem: p.BaseProblem, SlotProblem: p.SlotProblem}
-	r.Gaps = p.Gaps
+	r.Gaps, r.DayBytes = p.Gaps, roughly(p.DayBytes)
+	for _, d := range p.Delays {
+		r.Delays = append(r.Delays, model.Delay{
+			Path: d.Path, IsDatabase: d.IsDatabase, Every: model.Duration(d.Every), Problem: d.Problem,
+		})
+	}
 	r.Unlogged = slices.Clone(p.Unlogged[:min(len(p.Unlogged), wire.MaxUnlogged)])
 	if !r.Current {
 		r.SafeUntil, r.BehindSince, r.Problem = p.SafeUntil, p.BehindSince, p.Problem
@@ -220,11 +239,8 @@ func (l *WAL) Report() *wire.LogReport {
 	return r
 }
 
-// Mark returns a position that the bucket has, after every commit so far. It writes a note into the WAL.
+// Mark returns a moment that the bucket has, after every commit or change so far. A replay returns the note.
 func Mark(ctx context.Context, shipment *pglog.Shipment, note string) (restorepoint.Moment, error) {
-	position, err := shipment.Server().Mark(ctx, note)
-	if err == nil {
-		err = shipment.Await(ctx, position)
-	}
+	position, err := shipment.Mark(ctx, note)
 	return restorepoint.Moment{History: shipment.History().ID, Position: uint64(position)}, err
 }

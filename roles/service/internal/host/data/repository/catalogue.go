@@ -47,6 +47,8 @@ type Request struct {
 	Target   restorepoint.Target
 	// SnapshotsOnly is true if nothing can replay a WAL.
 	SnapshotsOnly bool
+	// Journal is true if the service's moments are those of a journal, and not of a WAL.
+	Journal bool
 	// DoubtsShrunk puts a newest snapshot in doubt that is less than half as large as the last sound one.
 	DoubtsShrunk bool
 }
@@ -80,9 +82,9 @@ func (o *Opener) ReadCatalogue(ctx context.Context, repo restic.Repository, r Re
 	if err != nil {
 		return nil, err
 	}
-	if r.SnapshotsOnly {
-		listing.Bases = nil
-	}
+	listing.Bases = slices.DeleteFunc(slices.Clone(listing.Bases), func(s restic.Snapshot) bool {
+		return r.SnapshotsOnly || s.Base.IsJournal != r.Journal
+	})
 	store, err := o.OpenWAL(r.Settings)
 	if err != nil {
 		return nil, err

@@ -3,7 +3,10 @@
 package repository
 
 import (
+	"encoding/json"
+	"fmt"
 	"maps"
+	"os"
 	"path"
 	"slices"
 	"strings"
@@ -12,6 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/sqlite"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -54,6 +59,22 @@ type BaseFacts struct {
 	Run     []string          `json:"run,omitempty"`
 	Args    []string          `json:"args,omitempty"`
 	Volumes map[string]string `json:"volumes"`
+	// Databases lists the SQLite databases that have been sound. The base of a journal has only it and the history.
+	Databases sqlite.List `json:"databases,omitempty"`
+}
+
+// ReadFacts reads the facts in the download of a base backup.
+func ReadFacts(download string, base restic.Snapshot) (facts BaseFacts, err error) {
+	root, err := os.OpenRoot(download)
+	if err != nil {
+		return facts, err
+	}
+	defer root.Close()
+	text, err := root.ReadFile(path.Join(folder.BaseName, BaseFile))
+	if err != nil || json.Unmarshal(text, &facts) != nil || !facts.IsValid() && !facts.IsJournal {
+		return facts, pglog.Unreplayable{Cause: fmt.Errorf("the base %s lacks its key", base.ShortID())}
+	}
+	return facts, nil
 }
 
 // ImageDigest identifies the image of a revision. It is "" until a registry's tag has been resolved.

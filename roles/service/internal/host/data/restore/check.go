@@ -38,12 +38,13 @@ func (r *Restores) choose(ctx context.Context, o wire.Rollout) (c Choice, _ erro
 			_, err = repo.List(ctx)
 			return err
 		}
-		if target.IsMoment() && !rev.Service.HasLog() && rev.Service.Backup.Loads() {
+		hasFiles := rev.Service.HasJournal() || !rev.Service.Backup.Loads()
+		if target.IsMoment() && !rev.Service.HasLog() && !hasFiles {
 			return fmt.Errorf("a moment needs backup: postgres, which version %s lacks; add --version", rev.Version)
 		}
 		c.catalogue, err = r.repositories.ReadCatalogue(ctx, repo, repository.Request{
-			Settings: settings, Target: target,
-			SnapshotsOnly: !rev.Service.HasLog(), DoubtsShrunk: !rev.Service.Backup.MayShrink(),
+			Settings: settings, Target: target, Journal: hasFiles,
+			SnapshotsOnly: !rev.Service.HasLog() && !hasFiles, DoubtsShrunk: !rev.Service.Backup.MayShrink(),
 		})
 		if err != nil {
 			return err

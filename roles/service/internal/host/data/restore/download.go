@@ -21,7 +21,9 @@ import (
 
 // fetchInto downloads what Check has chosen, and describes it in p. `running` is as for Fill.
 func (r *Restores) fetchInto(ctx context.Context, o wire.Rollout, p *Replacement, running *model.Revision) (err error) {
-	if p.choice.IsMoment() {
+	if p.choice.Point.IsJournal {
+		err = r.fetchJournal(ctx, o, p)
+	} else if p.choice.IsMoment() {
 		err = r.fetchMoment(ctx, o, p, running)
 	} else {
 		p.Snapshot, err = r.fetch(ctx, o, p.choice)

@@ -1,5 +1,5 @@
 // This file implements the drill, which restores the newest snapshot into a scratch folder, starts the live revision there, and checks it.
-// It then does the same with the log of a PostgreSQL.
+// It then does the same with the log of a PostgreSQL, or with the journal of files.
 //
 // It calls the steps of a real restore, in the scratch folder.
 
@@ -168,7 +168,9 @@ func (d drill) replay(ctx context.Context) (err error) {
 	err = d.restores.repositories.Use(settings, rev, model.BackupDrillTask, d.job.Log, func(
 		repo restic.Repository,
 	) (err error) {
-		request := repository.Request{Settings: settings, Target: restorepoint.Named(target.ID())}
+		request := repository.Request{
+			Settings: settings, Target: restorepoint.Named(target.ID()), Journal: shipment.History().IsJournal,
+		}
 		if catalogue, err = d.restores.repositories.ReadCatalogue(ctx, repo, request); err == nil {
 			m, err = catalogue.Choose(ctx, repo)
 		}
@@ -176,6 +178,11 @@ func (d drill) replay(ctx context.Context) (err error) {
 			return fmt.Errorf("the log does not reach the present: %w", err)
 		}
 		if err := d.Lack(scratch.Needs(m.Snapshot, rev.Service, 0)); err != nil {
+			return err
+		}
+		if replayed.choice.Choice = m; m.Point.IsJournal {
+			d.Note("replaying the journal onto the base %s", m.Stored.ShortID())
+			_, err = d.restores.layJournal(ctx, repo, rev, d.Folder.Restoring(drillDownload), &replayed)
 			return err
 		}
 		_, err = layMoment(ctx, d.Server, repo, scratch.Moment{Choice: m}, &replayed, d.restores.settingsReader(rev))
@@ -188,7 +195,11 @@ func (d drill) replay(ctx context.Context) (err error) {
 		d.Note("%s", warning)
 	}
 	d.plan.fillerOf, d.KeepsFiles = scratch.FillerOf, false
-	err = d.WhileServing(ctx, func(ctx context.Context) error { return d.loadAndCheck(ctx, replayed.Snapshot) })
+	if m.Point.IsJournal {
+		err = d.prove(ctx, replayed.Snapshot)
+	} else {
+		err = d.WhileServing(ctx, func(ctx context.Context) error { return d.loadAndCheck(ctx, replayed.Snapshot) })
+	}
 	d.proof.Replayed = err == nil
 	return err
 }
@@ -200,20 +211,26 @@ func (d drill) run(ctx context.Context) (snapshot model.Snapshot, err error) {
 		snapshot, err = d.download(ctx)
 	}
 	if err == nil {
-		err = volumes.Swap(d.Folder, drillDownload)
-	}
-	if err == nil {
-		d.proof.SQLite, err = d.checkDatabases(ctx)
-	}
-	if err != nil {
-		return snapshot, err
+		err = d.prove(ctx, snapshot)
 	}
 	d.proof.Started, d.proof.Loaded = d.job.Revision.Service.DrillStarts(), snapshot.Dump
 	d.proof.Checked = len(dumps.Checks(d.job.Revision.Service, snapshot)) > 0
-	if !d.proof.Started {
-		return snapshot, d.loadAndCheck(ctx, snapshot)
+	return snapshot, err
+}
+
+// prove puts a download in place, and checks it.
+func (d drill) prove(ctx context.Context, snapshot model.Snapshot) error {
+	err := volumes.Swap(d.Folder, drillDownload)
+	if err == nil {
+		d.proof.SQLite, err = d.checkDatabases(ctx)
 	}
-	return snapshot, d.WhileServing(ctx, func(ctx context.Context) error { return d.loadAndCheck(ctx, snapshot) })
+	switch {
+	case err != nil:
+		return err
+	case !d.job.Revision.Service.DrillStarts():
+		return d.loadAndCheck(ctx, snapshot)
+	}
+	return d.WhileServing(ctx, func(ctx context.Context) error { return d.loadAndCheck(ctx, snapshot) })
 }
 
 func (d drill) download(ctx context.Context) (snapshot model.Snapshot, err error) {

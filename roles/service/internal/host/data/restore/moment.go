@@ -5,7 +5,6 @@ package restore
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"time"
@@ -70,13 +69,7 @@ func (r *Restores) fetchMoment(ctx context.Context, o wire.Rollout, p *Replaceme
 		if err != nil || m.InFleet != nil {
 			return err
 		}
-		known, err := r.Daemon.Migrations(ctx, r.Folder.Environment(), o.ID, m.Snapshot.Time)
-		if err != nil {
-			return fmt.Errorf("the migrations of that moment cannot be fetched: %w", err)
-		}
-		isRecovered := settings.Restored || settings.Last.ID == ""
-		p.Snapshot.Migrations = migrationsOf(known, isRecovered && o.Restore.EndOfLog, m.Stored, notes)
-		return nil
+		return r.addMigrations(ctx, o, settings, p, notes)
 	}
 	err := r.repositories.OfRollout(ctx, o.ID, rev, lay)
 	if err != nil && ctx.Err() != nil {

@@ -16,6 +16,7 @@ package restore
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"sync/atomic"
 
@@ -122,8 +123,15 @@ func (r *Restores) fillChosen(
 	if err != nil {
 		return nil, err
 	}
-	if !c.IsMoment() {
-		p.databases = r.databases.Learn(ctx, o)
+	if !c.IsMoment() || c.Point.IsJournal {
+		report := r.databases.Learn(ctx, o, p.databases)
+		if p.databases = report.Known; len(report.Failed) > 0 {
+			damage := fmt.Sprintf("at %s, the SQLite database %s", c.ID(), report.Failed[0])
+			if !c.catalogue.Target.IsNamed() {
+				return nil, fmt.Errorf("%s; choose an earlier moment with --at", damage)
+			}
+			p.warn(damage)
+		}
 	}
 	if err := r.planCarry(ctx, o, p); err != nil {
 		return nil, err

@@ -4,12 +4,9 @@ package scratch
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"path"
 	"runtime"
 	"slices"
 	"strings"
@@ -21,7 +18,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/repository"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/workspace"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/staging"
@@ -32,10 +28,11 @@ import (
 // baseDownload names the download of a base in the scratch folder.
 const baseDownload = "base"
 
-// BaseFailure is the error for a base backup whose download has failed.
-type BaseFailure struct{ error }
+// BaseFailure is the error for a base backup that cannot be downloaded, or that its journal does not fit.
+type BaseFailure struct{ Cause error }
 
-func (b BaseFailure) Unwrap() error { return b.error }
+func (b BaseFailure) Error() string { return b.Cause.Error() }
+func (b BaseFailure) Unwrap() error { return b.Cause }
 
 // Laid is a moment whose files or dump are in the scratch folder.
 type Laid struct {
@@ -108,14 +105,8 @@ func (s Server) downloadBase(
 	if _, err := volumes.CheckFetched(download); err != nil {
 		return facts, err
 	}
-	root, err := os.OpenRoot(download)
-	if err != nil {
+	if facts, err = repository.ReadFacts(download, m.Stored); err != nil {
 		return facts, err
-	}
-	defer root.Close()
-	text, err := root.ReadFile(path.Join(folder.BaseName, repository.BaseFile))
-	if err != nil || json.Unmarshal(text, &facts) != nil || !facts.History.IsValid() {
-		return facts, pglog.Unreplayable{Cause: fmt.Errorf("the base %s lacks its key", m.Stored.ShortID())}
 	}
 	return facts, volumes.Move(download, string(s.Folder))
 }

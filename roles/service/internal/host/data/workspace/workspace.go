@@ -20,6 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/identity"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/journal"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/secrets"
@@ -65,6 +66,10 @@ type Machine interface {
 	Memory() process.Memory
 	// SQLite runs a job on the files in f, with the same permissions as restic. It sets job.Program.
 	SQLite(ctx context.Context, f folder.Folder, image *process.Image, job sqlite.Job) (sqlite.Report, error)
+	// Journal runs a job on the given streams, with the same permissions as restic. Replayed files are synced to disk.
+	Journal(
+		ctx context.Context, f folder.Folder, image *process.Image, job journal.Job, in io.Reader, out io.Writer,
+	) error
 }
 
 // Daemon fetches the backup repository's settings from a daemon. A host needs them to restore an environment's data, or to move it between hosts.
