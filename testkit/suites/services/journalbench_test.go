@@ -108,6 +108,7 @@ func compareWithLitestream(b *testing.B, megabytes string) {
 			"endpoint: 'http://%s', region: us-east-1, access-key-id: %s, secret-access-key: %s}}]",
 			m.dir, m.bucket.Name, m.proxy.Addr, miniotest.AccessKey, miniotest.SecretKey))
 	peer := exec.Command(litestream, "replicate", "-config", config)
+	peer.Env = []string{} // It does not start with AWS_CA_BUNDLE.
 	require.NoError(b, peer.Start())
 	defer func() { _, _ = peer.Process.Kill(), peer.Wait() }()
 	ourCPU, theirCPU := cpuOfAll(append(m.recorders(), m.Hosts()[0].Keeper.PID())...), cpuOfAll(peer.Process.Pid)
@@ -154,9 +155,9 @@ func compareWithLitestream(b *testing.B, megabytes string) {
 	began := time.Now()
 	m.run("env", "restore", "shop/staging", "--from", production, "--at", at, "--yes")
 	ours := time.Since(began)
-	m.sh(litestream + " restore -config " + config + " -o twin-restored " + m.dir + "/twin; sync twin-restored")
+	m.sh("env -i " + litestream + " restore -config " + config + " -o twin-back " + m.dir + "/twin; sync twin-back")
 	report("restore-s", ours.Seconds(), (time.Since(began) - ours).Seconds())
-	m.run("env", "delete", "shop/staging", "--yes")
+	m.sh("forgeyard env stop shop/staging --yes --wait; forgeyard env delete shop/staging --yes")
 }
 
 // BenchmarkJournalOfManyFiles has 200,000 files in one folder.
