@@ -128,7 +128,7 @@ func TestOnlyAllowedPackagesImportEngineLibraries(t *testing.T) {
 		"github.com/jackc/pgx": {
 			"roles", "migrations", "testkit", "cmd/forgeyard/daemon", "cmd/forgeyard/internal/setup",
 			"cmd/forgeyard/internal/replicate", "cmd/forgeyard/internal/installer/patroni",
-			"cmd/forgeyard/examples/embedding",
+			"cmd/forgeyard/examples/embedding", "cmd/forgeyard/cli/internal/servicecmd",
 		},
 		"github.com/quic-go/quic-go":               {"transport", "testkit"},
 		"github.com/spf13/cobra":                   {"cmd"},

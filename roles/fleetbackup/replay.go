@@ -92,7 +92,28 @@ func (s *service) Replay(
 	if request.Recovers {
 		return r.recover(ctx, listing.Bases)
 	}
-	return r.restore(ctx, listing, line, restorepoint.At(request.Time))
+	moment := restorepoint.Moment{Time: request.Time, History: request.History, Position: uint64(request.Position)}
+	if moment.History == "" {
+		return r.restore(ctx, listing, line, restorepoint.At(request.Time))
+	}
+	return r.restore(ctx, listing, line, restorepoint.Named(moment.ID()))
+}
+
+// Stored implements pglog.Shared.
+func (s *service) Stored(ctx context.Context) (pglog.Store, pglog.History, error) {
+	found, err := s.table.readLog(ctx)
+	history := found.State.History
+	if err != nil {
+		return nil, history, err
+	}
+	keys, err := s.vault.Newest(ctx, credentialsScope, []string{logKeyName})
+	if history.Key = keys[logKeyName]; err != nil {
+		return nil, history, err
+	} else if history.ID == "" || history.Key == "" {
+		return nil, history, pglog.ErrNotLogged
+	}
+	store, err := s.openLog(ctx)
+	return store, history, err
 }
 
 // recover replays the end of the log of each earlier generation, from new to old, until one has the database.

@@ -3,8 +3,10 @@
 package pglog
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 )
@@ -18,17 +20,30 @@ type Change struct {
 // Commit is a transaction that has changed rows or deleted files.
 type Commit struct {
 	Start   Position // of its record, so a replay up to there lacks it
+	End     Position
 	Time    time.Time
 	Rows    map[Change]int64 // an insertion of several rows at once is left out
 	Deleted []File
 	// IsPartial is true if the transaction may have begun before the WAL that was read, and changed more rows.
 	IsPartial bool
+	Tuples    []TupleChange // only from [ReadTuples]
+}
+
+// In returns the part of a commit that concerns one database, and whether there is any.
+func (c Commit) In(database uint32) (_ Commit, ok bool) {
+	maps.DeleteFunc(c.Rows, func(c Change, _ int64) bool { return c.Database != database })
+	c.Deleted = slices.DeleteFunc(c.Deleted, func(f File) bool { return f.Database != database })
+	c.Tuples = slices.DeleteFunc(c.Tuples, func(c TupleChange) bool { return c.File().Database != database })
+	return c, len(c.Rows)+len(c.Deleted) > 0
 }
 
 // Search selects the commits of a period, or else the one at a position.
 type Search struct {
 	Since, Until time.Time
 	Commit       Position
+	// through makes it select all commits from Commit to there, with their tuples.
+	through Position
+	lead    time.Duration
 }
 
 // Searched says which part of a period the WAL has.
@@ -37,11 +52,12 @@ type Searched struct {
 	HasGap   bool
 }
 
-// lead is how much of the WAL before a period is read, for the transactions that have begun earlier.
-const lead = 10 * time.Minute
+// usualLead is how much of the WAL before a period is read, for the transactions that have begun earlier.
+const usualLead = 10 * time.Minute
 
 // ReadCommits calls visit for the commits that a search selects, in their order.
 func ReadCommits(ctx context.Context, store Store, h History, s Search, visit func(Commit)) (Searched, error) {
+	s.lead = cmp.Or(s.lead, usualLead)
 	v, err := s.list(ctx, withPatience(store), h)
 	if err != nil || len(v.pieces) == 0 {
 		return Searched{}, err
@@ -52,10 +68,14 @@ func ReadCommits(ctx context.Context, store Store, h History, s Search, visit fu
 	for {
 		c := v.chainFrom(from)
 		tally := commitTally{open: map[uint32]map[Change]int64{}, visit: func(c Commit) {
-			if c.Start == s.Commit || s.Commit == 0 && !c.Time.Before(s.Since) && !c.Time.After(s.Until) {
+			isNamed := s.Commit <= c.Start && c.Start <= max(s.Commit, s.through)
+			if isNamed || s.Commit == 0 && !c.Time.Before(s.Since) && !c.Time.After(s.Until) {
 				visit(c)
 			}
 		}}
+		if s.through != 0 {
+			tally.tuples = &tupleTally{map[uint32][]TupleChange{}, map[Tuple]Position{}, s.Commit, s.through}
+		}
 		if err := tally.read(ctx, v.shelf, h, from, c.pieces); err != nil || c.resume == 0 {
 			return searched, err
 		}
@@ -71,7 +91,7 @@ func (s Search) list(ctx context.Context, store Store, h History) (v inventory, 
 	bases, err := v.shelf.list(ctx, labels, 0, nil)
 	var from Position
 	for _, b := range bases {
-		if s.Commit == 0 && b.time.Before(s.Since.Add(-lead)) || b.end < s.Commit {
+		if s.Commit == 0 && b.time.Before(s.Since.Add(-s.lead)) || b.end < s.Commit && s.lead == usualLead {
 			from = b.start
 		}
 	}
@@ -102,10 +122,10 @@ func (s Search) narrow(all []object) (first, last int, searched Searched) {
 		if searched.From = o.time; searched.To.IsZero() {
 			searched.To = o.time
 		}
-		if o.time.After(s.Until.Add(time.Minute)) {
+		if o.time.After(s.Until.Add(time.Minute)) && o.start > s.through {
 			last = i
 		}
-		if first = min(first, i); o.time.Before(s.Since.Add(-lead)) {
+		if first = min(first, i); o.time.Before(s.Since.Add(-s.lead)) {
 			return first, last, searched
 		}
 	}
@@ -119,6 +139,7 @@ type commitTally struct {
 	open    map[uint32]map[Change]int64
 	// firstWhole is a transaction from which on all have begun within the WAL that is read, or 0 until that is known.
 	firstWhole uint32
+	tuples     *tupleTally // may be nil
 }
 
 // read reads consecutive pieces from the start of a segment on.
@@ -127,12 +148,15 @@ func (t *commitTally) read(ctx context.Context, s shelf, h History, start Positi
 	for _, o := range all {
 		p.parts = append(p.parts, part{s, o, o.end})
 	}
-	t.scanner.visit = t.add
+	t.scanner.visit, t.scanner.keepsRows = t.add, t.tuples != nil
 	segments := assembler{size: h.SegmentSize, start: start, use: t.scanner.scan}
 	return errors.Join(p.download(ctx, h.Key, segments.add), segments.flush())
 }
 
 func (t *commitTally) add(r record) {
+	if t.tuples != nil {
+		t.tuples.add(r.tuples(t.scanner.magic))
+	}
 	if file, operation := r.row(t.scanner.magic); operation != 0 {
 		rows := t.open[r.transaction()]
 		if rows == nil {
@@ -149,7 +173,10 @@ func (t *commitTally) add(r record) {
 	if !isEnding {
 		return
 	}
-	c := Commit{Start: r.start, Deleted: e.deleted}
+	c := Commit{Start: r.start, End: r.end, Deleted: e.deleted}
+	if t.tuples != nil {
+		c.Tuples = t.tuples.take(e.transactions)
+	}
 	c.IsPartial = t.firstWhole == 0 || int32(e.transactions[0]-t.firstWhole) < 0 // The numbers wrap around.
 	for _, id := range e.transactions {
 		if c.Rows == nil {

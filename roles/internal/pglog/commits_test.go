@@ -163,6 +163,8 @@ func FuzzRecords(f *testing.F) {
 		tally := commitTally{open: map[uint32]map[Change]int64{}, visit: func(c Commit) {
 			require.LessOrEqual(t, len(c.Deleted), len(segment))
 		}}
+		tally.tuples = &tupleTally{map[uint32][]TupleChange{}, map[Tuple]Position{}, start, 2 * start}
+		tally.scanner.keepsRows = len(segment)%2 == 0
 		tally.scanner.visit = func(r record) {
 			require.Less(t, r.start, r.end)
 			_, _, _ = r.note(), r.tablespace(), r.isPrepare()

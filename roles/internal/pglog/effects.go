@@ -55,11 +55,24 @@ func (f *fields) file() File {
 	return File{f.number(), f.number()}
 }
 
+// skipImage skips the header of a page's image.
+func (f *fields) skipImage(magic uint16) {
+	const hasHole = 0x01
+	isCompressed := byte(0x1C)
+	if magic < magicOf15 {
+		isCompressed = 0x02
+	}
+	f.take(4)
+	if info := f.byte(); info&hasHole != 0 && info&isCompressed != 0 {
+		f.take(2)
+	}
+}
+
 func (r record) transaction() uint32 { return order.Uint32(r.head[4:]) }
 
 // row returns the file in which a record changes one row, and 0 for any other record.
 func (r record) row(magic uint16) (File, Operation) {
-	const ofHeap, hasImage, hasHole = 10, 0x10, 0x01
+	const hasImage = 0x10
 	operation := [8]Operation{0: Insert, 1: Delete, 2: Update, 4: Update}[r.info()>>4&7]
 	block := fields(r.head[recordHeader:])
 	if r.manager() != ofHeap || operation == 0 || block.byte() != 0 {
@@ -67,14 +80,7 @@ func (r record) row(magic uint16) (File, Operation) {
 	}
 	flags := block.byte()
 	if block.take(2); flags&hasImage != 0 {
-		isCompressed := byte(0x1C)
-		if magic < magicOf15 {
-			isCompressed = 0x02
-		}
-		block.take(4)
-		if info := block.byte(); info&hasHole != 0 && info&isCompressed != 0 {
-			block.take(2)
-		}
+		block.skipImage(magic)
 	}
 	return block.file(), operation
 }

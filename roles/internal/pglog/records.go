@@ -50,10 +50,13 @@ func (r record) info() byte         { return r.head[16] }
 func (r record) manager() byte      { return r.head[17] }
 
 // keep adds the next bytes of a record to its head, as far as they are needed.
-func (r *record) keep(next []byte) {
+func (r *record) keep(next []byte, keepsRows bool) {
 	n := min(len(next), max(0, keptBytes-len(r.head)))
 	r.head = append(r.head, next[:n]...)
-	if n < len(next) && r.manager() == ofTransaction && len(r.head) < keptOfTransaction {
+	if n == len(next) || len(r.head) >= keptOfTransaction {
+		return
+	}
+	if r.manager() == ofTransaction || keepsRows && (r.manager() == ofHeap || r.manager() == ofHeap2) {
 		r.head = append(r.head, next[n:]...)
 	}
 }
@@ -115,7 +118,8 @@ func (r record) tablespace() string {
 
 // scanner splits consecutive segments into records.
 type scanner struct {
-	visit func(record)
+	visit     func(record)
+	keepsRows bool // whether the records of tables are read whole
 
 	current record // its start is 0 if it began before the first segment
 	missing int    // the bytes that current still lacks
@@ -159,7 +163,7 @@ func (s *scanner) scanPage(start Position, page []byte) (switched bool, err erro
 			}
 		}
 		n := min(s.missing, len(page)-at)
-		s.current.keep(page[at : at+n])
+		s.current.keep(page[at:at+n], s.keepsRows)
 		s.missing -= n
 		at = (at + n + 7) &^ 7
 		if s.missing > 0 || s.current.start == 0 {

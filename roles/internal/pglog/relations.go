@@ -21,7 +21,7 @@ type Relation struct {
 // ClassOID is that of the catalog pg_class, which has a row for each relation.
 const ClassOID = 1259
 
-// Relations returns those that have storage now.
+// Relations returns those that have storage now. Of a shared server, it reads only the usual database.
 func (s Server) Relations(ctx context.Context) (all []Relation, err error) {
 	const relationsSQL = `
 SELECT d.oid, pg_relation_filenode(c.oid), c.oid,
@@ -30,7 +30,10 @@ SELECT d.oid, pg_relation_filenode(c.oid), c.oid,
        CASE WHEN relkind = 'r' THEN datname::text ELSE '' END
   FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace JOIN pg_database d ON datname = current_database()
  WHERE pg_relation_filenode(c.oid) IS NOT NULL AND NOT relisshared AND relpersistence <> 't'`
-	databases, err := s.InTemplate().column(ctx, databasesSQL)
+	databases := []string{s.Config.Database}
+	if !s.Shared {
+		databases, err = s.InTemplate().column(ctx, databasesSQL)
+	}
 	for i := 0; i < len(databases) && err == nil; i++ {
 		err = s.in(databases[i]).session(ctx, func(conn *pgx.Conn) error {
 			rows, _ := conn.Query(ctx, relationsSQL) // AppendRows returns the error.

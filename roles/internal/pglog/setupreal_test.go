@@ -5,10 +5,6 @@
 package pglog
 
 import (
-	"os"
-	"os/exec"
-	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -18,29 +14,14 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// newest is a copy of conda-forge's PostgreSQL. The server's user may not enter the cache of root.
-var newest string
+var newest postgres.Binaries
 
 func TestMain(m *testing.M) {
-	dir, err := os.MkdirTemp("/tmp", "")
-	if err == nil && copyNewest(dir) == nil {
-		newest = dir
-	}
+	var remove func()
+	newest, remove = postgres.CopyNewest()
 	m.Run()
 	miniotest.Stop()
-	_ = os.RemoveAll(dir) // Only a temporary folder would stay.
-}
-
-// copyNewest also replaces the path of the installation in its programs, as conda itself does.
-func copyNewest(dir string) error {
-	cache, err := os.UserCacheDir()
-	if err != nil {
-		return err
-	}
-	source := filepath.Join(cache, "forgeyard/conda/pg_restore")
-	padded := dir + strings.Repeat("/", max(0, len(source)-len(dir)))
-	const script = `cp -a "$0/." "$1"; chmod 755 "$1"; sed -i "s|$0|$1|g" "$1/bin/postgres" "$1/bin/initdb"`
-	return exec.Command("sh", "-ec", script, source, padded).Run()
+	remove()
 }
 
 func newBucket(t testing.TB) Store {
@@ -55,10 +36,9 @@ func onEachServer(t *testing.T, test func(*testing.T, *site)) {
 	t.Parallel()
 	installed, err := postgres.Find()
 	require.NoError(t, err)
-	other := postgres.Binaries{Postgres: newest + "/bin/postgres", Initdb: newest + "/bin/initdb"}
-	if newest == "" {
+	if newest.Postgres == "" {
 		sample.Unavailable(t, "conda-forge's PostgreSQL is missing; make programs installs it")
 	}
 	t.Run("installed", func(t *testing.T) { test(t, newSite(t, installed, newBucket(t))) })
-	t.Run("newest", func(t *testing.T) { test(t, newSite(t, other, newBucket(t))) })
+	t.Run("newest", func(t *testing.T) { test(t, newSite(t, newest, newBucket(t))) })
 }

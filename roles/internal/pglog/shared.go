@@ -33,6 +33,8 @@ type Shared interface {
 	// Replay calls use with a scratch server that has replayed the log. It returns a restorepoint.Unreachable if a
 	// retry cannot help, or [ErrNotLogged].
 	Replay(ctx context.Context, r Request, use func(context.Context, Scratch) error) error
+	// Stored returns the present history with its store, or [ErrNotLogged].
+	Stored(ctx context.Context) (Store, History, error)
 }
 
 // SharedState says how far the log of a shared server is stored. It is zero for a fleet that has never had one.
@@ -49,6 +51,9 @@ type SharedState struct {
 // Request names what a scratch server must replay.
 type Request struct {
 	Time time.Time
+	// History and Position may name the exact place of that time.
+	History  string
+	Position Position
 	// Recovers asks for the end of the log of a fleet from which this one was recovered, unless a dump that began at
 	// Time is newer.
 	// While use returns [ErrNoDatabase], the log of the fleet before that one is tried.
@@ -229,4 +234,10 @@ func (r *baseReader) readRow(values [][]byte) error {
 		r.bytes = number << 10
 	}
 	return err
+}
+
+// Found is one item of a search that a daemon runs for a host. The last has only Searched.
+type Found struct {
+	Commit   *Commit
+	Searched Searched
 }

@@ -3,31 +3,17 @@
 package model
 
 import (
-	"encoding/json"
+	"fmt"
+	"strings"
 	"time"
 )
 
-// changesCommand is the name of the command that a host answers itself.
-const changesCommand = "@changes"
-
-// ChangesRequest selects the commits of a period, or else one commit.
+// ChangesRequest selects the commits of a period, or else one commit. The host prints a [ChangeList] as JSON.
 type ChangesRequest struct {
 	Since  time.Time `json:"since,omitzero"`
 	Until  time.Time `json:"until,omitzero"` // zero means now
 	Table  string    `json:"table,omitempty"`
 	Commit string    `json:"commit,omitempty"` // a position in the WAL, such as 0/4A062E8
-}
-
-// Command returns the command of an [ExecRequest] that prints a [ChangeList] as JSON.
-func (r ChangesRequest) Command() []string {
-	text, _ := json.Marshal(r) // A time beyond the year 9999 leaves a request that the host refuses.
-	return []string{changesCommand, string(text)}
-}
-
-// ChangesRequestOf is the inverse of [ChangesRequest.Command]. It returns false for any other command.
-func ChangesRequestOf(command []string) (r ChangesRequest, ok bool) {
-	ok = len(command) == 2 && command[0] == changesCommand && json.Unmarshal([]byte(command[1]), &r) == nil
-	return r, ok
 }
 
 // ChangeKind says what a commit has done to a table.
@@ -77,4 +63,28 @@ type ChangeList struct {
 	Commits []Transaction    `json:"commits"`        // the largest first
 	More    int              `json:"more,omitempty"` // the number of smaller ones that are left out
 	Routine []RoutineCommits `json:"routine,omitempty"`
+}
+
+// DescribeChanges returns a text such as "deleted customers 1, orders 39; updated reviews 4". The changes are ordered
+// by their kinds.
+func DescribeChanges(changes []TableChange, withDatabase bool) string {
+	var text strings.Builder
+	for i, c := range changes {
+		switch {
+		case i == 0:
+			text.WriteString(string(c.Kind) + " ")
+		case c.Kind != changes[i-1].Kind:
+			text.WriteString("; " + string(c.Kind) + " ")
+		default:
+			text.WriteString(", ")
+		}
+		if withDatabase {
+			text.WriteString(c.Database + ":")
+		}
+		text.WriteString(c.Table)
+		if c.Rows > 0 {
+			fmt.Fprint(&text, " ", c.Rows)
+		}
+	}
+	return text.String()
 }

@@ -13,11 +13,13 @@ import (
 
 // Data says where an environment's files are stored, and how they are backed up.
 type Data struct {
-	Home     string        `json:"home,omitempty"`    // the only host that runs the service
-	Volumes  []string      `json:"volumes,omitempty"` // the volumes of the revision that is live, or was live last
-	SetAside []SetAside    `json:"set_aside,omitempty"`
-	Backup   *BackupStatus `json:"backup,omitempty"`
-	Notes    []string      `json:"notes,omitempty"` // advice for the operator
+	Home    string   `json:"home,omitempty"`    // the only host that runs the service
+	Volumes []string `json:"volumes,omitempty"` // the volumes of the revision that is live, or was live last
+	// VolumeBytes has their sizes, to two digits. They are a minute old, or more for a volume with very many files.
+	VolumeBytes map[string]int64 `json:"volume_bytes,omitempty"`
+	SetAside    []SetAside       `json:"set_aside,omitempty"`
+	Backup      *BackupStatus    `json:"backup,omitempty"`
+	Notes       []string         `json:"notes,omitempty"` // advice for the operator
 	// Discarded describes the data that the last restore has replaced on the same host, if it has.
 	Discarded *Discarded `json:"discarded,omitempty"`
 }

@@ -158,7 +158,7 @@ func (m *loggedFleet) repairDeletionOnPatroni() {
 	m.t.Log("deleted rows come back by the manual, and the later ones stay")
 	moment := strings.TrimSpace(m.run("sleep 1; date +%T; sleep 1")) // The manual's times have whole seconds.
 	m.query("DELETE FROM orders WHERE id < 1010")
-	repair := strings.Replace(m.manual("bad-day", "Deleted data", "sh"),
+	repair := strings.Replace(m.manual("mistakes", "Copy rows by hand", "sh"),
 		"--before 0/4A062E8", "--at '"+moment+"'", 1)
 	m.run(strings.Replace(repair, "db/production -- psql -U postgres", "db/production -- psql", 1))
 	m.requireRows(m.visitors.awaitMore())

@@ -5,7 +5,6 @@
 package hosts
 
 import (
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -88,15 +87,13 @@ func (s *oneServer) cutPower(v visitors) (placed []order, olderThan func(time.Du
 	}
 }
 
-// repairDeletion gets a deleted row back as bad-day.md says, in a fleet that has no staging copy yet.
+// repairDeletion gets a deleted row back as mistakes.md says.
 func (s *oneServer) repairDeletion() {
 	const psql = "forgeyard env exec db/production -- psql -U postgres -Atc "
 	s.run(psql + "'INSERT INTO orders VALUES (7)'")
 	moment := strings.TrimSpace(s.run("sleep 1; date +%T; sleep 1")) // The manual's times have whole seconds.
 	s.run(psql + "'DELETE FROM orders'; " + psql + "'INSERT INTO orders VALUES (8)'")
-	makeCopy := regexp.MustCompile("first run `(.+?)`, and then `(.+?)`").FindStringSubmatch(s.page("bad-day"))
-	s.run(makeCopy[1] + "\n" + makeCopy[2])
-	s.run(strings.Replace(s.manual("bad-day", "Deleted data", "sh"),
-		"--before 0/4A062E8", "--at '"+moment+"'", 1))
+	s.run(strings.Replace(s.manual("mistakes", "Copy rows by hand", "sh"), "--before 0/4A062E8", "--at '"+moment+"'",
+		1))
 	require.Subset(s.t, strings.Fields(s.run(psql+"'TABLE orders' 2>/dev/null")), []string{"1", "7", "8"})
 }

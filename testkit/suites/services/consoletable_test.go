@@ -190,6 +190,7 @@ func (o *office) rolloutCases() []actionCase {
 			},
 		},
 		{action: "restart", needs: access.EnvDeploy, prepare: o.settled(), shows: "restart sound2 ?live"},
+		{action: "find-changes", needs: access.EnvExec, prepare: o.settled(), shows: "cannot be listed"},
 		{
 			action: "run-task", needs: access.EnvDeploy,
 			spent:   "has not finished yet",

@@ -128,10 +128,10 @@ func TestContinuousBackupGuideWorksAsWritten(t *testing.T) {
 		m.sql("postgres", "DELETE FROM orders")
 		m.order(3)
 
-		t.Log("a wrong DELETE is repaired through a copy, and no later order is lost")
+		t.Log("a wrong DELETE is repaired by hand, and no later order is lost")
 		m.setStaging()
 		names := strings.NewReplacer("db/", "shop/", "--before 0/4A062E8", "--at '"+before+"'")
-		t.Log(m.sh(names.Replace(section(t, "bad-day.md", "Deleted data"))))
+		t.Log(m.sh(names.Replace(section(t, "mistakes.md", "Copy rows by hand"))))
 		require.Equal(t, "1 2 3", m.orders())
 
 		t.Log("production goes back, and its discarded writes stay in the log")

@@ -41,7 +41,11 @@ type result struct {
 	Next     string // the page that shows the effect
 	Text     string // if set, it is shown with Warnings before that page
 	Warnings []string
+	Items    []resultItem
 }
+
+// resultItem is one thing that an action has found. Its command may be empty.
+type resultItem struct{ Text, Command string }
 
 func actions() map[string]action {
 	all := map[string]action{}

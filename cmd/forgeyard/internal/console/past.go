@@ -12,6 +12,9 @@ import (
 // HasMoments reports whether the store can be restored to any moment.
 func (s dataStore) HasMoments() bool { return len(s.spans()) > 0 }
 
+// HasWAL reports whether its commits can be searched.
+func (s dataStore) HasWAL() bool { return s.HasMoments() && !s.Data.Backup.Log.Journal }
+
 func (s dataStore) spans() []model.Span {
 	if s.Data == nil || s.Data.Backup == nil || s.Data.Backup.Log == nil {
 		return nil

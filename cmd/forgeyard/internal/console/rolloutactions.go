@@ -25,6 +25,7 @@ func environmentActions() map[string]action {
 		"undo":              {undoSubject, askUndo, runUndo},
 		"cancel-undo":       {"environment undo", askCancelUndo, cancelUndo},
 		"run-task":          {"environment task from", askRunTask, runTask},
+		"find-changes":      {"environment", askFindChanges, findChanges},
 		"cancel-task":       {"environment task", askCancelTask, cancelTask},
 		"begin-maintenance": {"environment", askBeginSiteMaintenance, beginSiteMaintenance},
 		"end-maintenance":   {"environment", askEndSiteMaintenance, endSiteMaintenance},

@@ -1,7 +1,7 @@
 // This file defines how a host gets one database out of the log of the fleet's Patroni, which a daemon replays.
 //
 // The daemon answers with lines of JSON, of which each is a [ReplayLine]. After the one with the snapshot follows a
-// gzip stream with a tar file of the dump.
+// gzip stream with a tar file of the dump. The answer to a [Visit] for anything else is in the lines' Data.
 
 package wire
 
@@ -21,7 +21,32 @@ type Replay struct {
 	Recovers bool      `json:"recovers,omitempty"`
 	// Undated is true if the dump that a recovery would take instead has ended at Time, and did not begin then.
 	Undated bool `json:"undated,omitempty"`
+	// Visit is set for a command of env exec. Database is then empty.
+	Visit *Visit `json:"visit,omitempty"`
 }
+
+// Visit is a request about the past of a database in the present server.
+type Visit struct {
+	Kind VisitKind `json:"kind"`
+	Name string    `json:"name"` // of the database
+	// Since and Until, or else Positions, select commits.
+	Since     time.Time `json:"since,omitzero"`
+	Until     time.Time `json:"until,omitzero"`
+	Positions []uint64  `json:"positions,omitempty"`
+}
+
+// VisitKind says what a daemon sends.
+type VisitKind string
+
+// These are the kinds. Commits are sent in encoding/gob.
+const (
+	VisitDump    VisitKind = "dump"    // the dump of Replay.Time
+	VisitPoint   VisitKind = "point"   // nothing, once the bucket has the present
+	VisitCommits VisitKind = "commits" // the commits with their counts
+	VisitTuples  VisitKind = "tuples"  // the commits with the places of their rows
+	// VisitSession connects the stream, in both directions, to a session of the database's owner at the one position.
+	VisitSession VisitKind = "session"
+)
 
 const replayPrefix = "replay:"
 
@@ -53,4 +78,6 @@ type ReplayLine struct {
 	Failure  ReplayFailure  `json:"failure,omitempty"`
 	Snapshot model.Snapshot `json:"snapshot,omitzero"`
 	Warning  string         `json:"warning,omitempty"`
+	Data     []byte         `json:"data,omitempty"`
+	IsLast   bool           `json:"last,omitempty"` // Data is complete
 }

@@ -276,7 +276,8 @@ type Report struct {
 	Handover     *HandoverReport  `json:"handover,omitempty"`
 	VolumesSince time.Time        `json:"volumes_since,omitzero"` // when the host first had volumes of the environment
 	SetAside     []model.SetAside `json:"set_aside,omitempty"`
-	StoredLog    *LogReport       `json:"stored_log,omitempty"` // set if the order has a Log
+	VolumeBytes  map[string]int64 `json:"volume_bytes,omitempty"` // see model.Data
+	StoredLog    *LogReport       `json:"stored_log,omitempty"`   // set if the order has a Log
 	// InterimDue is set while the host wants an interim backup. It gets a new value for each request.
 	InterimDue time.Time `json:"interim_due,omitzero"`
 	// UnsavedSince is set once changes of the volumes have waited UnsavedLimit for a snapshot. The repository has all

@@ -27,7 +27,7 @@ func (a *app) envCommand(read VariablesReader, readSecret SecretReader) *cobra.C
 	shell.Add(c, "Describe:", a.envSetCommand(), a.envSettingsCommand(), a.envDeleteCommand())
 	shell.Add(c, "Change what runs:", a.envPlanCommand(), a.envDeployCommand(), a.envAbortCommand(),
 		a.envRollbackCommand(), a.envUndoCommand(), a.envRestartCommand(), a.envVarCommand(read, readSecret), a.envStopCommand(), a.envMaintenanceCommand())
-	shell.Add(c, "Run a command:", a.envExecCommand(), a.envTasksCommand())
+	shell.Add(c, "Run a command:", a.envExecCommand(), a.envTasksCommand(), a.envTunnelCommand())
 	shell.Add(c, "Protect its data:", a.envBackupCommand(read), a.envRestoreCommand(), a.envMoveCommand(), a.envHomeCommand())
 	shell.Add(c, "Look:", a.envListCommand(), a.envStatusCommand(), a.envHistoryCommand(), a.envReceiptCommand(),
 		a.envServiceCommand(), a.envLogsCommand(), a.envChangesCommand())

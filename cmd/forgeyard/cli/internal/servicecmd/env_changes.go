@@ -7,8 +7,8 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"fmt"
-	"strings"
+	"errors"
+	"io"
 	"sync/atomic"
 	"time"
 
@@ -23,15 +23,31 @@ import (
 func (a *app) envChangesCommand() *cobra.Command {
 	var in model.ChangesRequest
 	var since, until string
+	var revert model.RevertRequest
+	var reverts, yes bool
 	c := &cobra.Command{
-		Use: "changes ENV", Short: "Find the commit that has deleted or overwritten rows",
-		Args: shell.Args(1, 1, "ENV"),
+		Use: "changes ENV [COMMIT...]", Short: "Find the commit that has deleted rows, and take it back",
+		Args: shell.Args(1, -1, "ENV"),
 		Long: "List the commits of a PostgreSQL that have deleted or updated rows, or truncated or dropped a table. " +
 			"The largest come first, and those that resemble many others are only summed up. " +
-			"The host reads its stored WAL, and prints no row's content.",
+			"The host reads its stored WAL, and prints no row's content.\n" +
+			"With --revert, put the rows of some commits back in one transaction, while the database serves. " +
+			"Later writes stay.",
 		Example: "  forgeyard env changes db/production --since 12:00\n" +
-			"  forgeyard env changes db/production --since 3d --table customers",
-		RunE: withEnv(func(c *cobra.Command, name string, _ []string) (err error) {
+			"  forgeyard env changes db/production --since 3d --table customers\n" +
+			"  forgeyard env changes db/production 0/4A062E8 --revert",
+		RunE: withEnv(func(c *cobra.Command, name string, commits []string) (err error) {
+			switch {
+			case reverts && len(commits) == 0:
+				return shell.Usagef("list them with: forgeyard env changes "+name, "--revert needs a commit")
+			case reverts:
+				revert.Commits, revert.Asks = commits, !yes && !revert.DryRun
+				return a.revert(c.Context(), name, revert)
+			case len(commits) > 1 || revert.DryRun || revert.KeepNewer:
+				return shell.Usagef("add --revert", "several commits, --dry-run and --keep-newer are for a revert")
+			case len(commits) == 1:
+				in.Commit = commits[0]
+			}
 			if in.Since, in.Until, err = parsePeriod(since, until, typedtime.Local()); err != nil {
 				return err
 			}
@@ -51,34 +67,56 @@ func (a *app) envChangesCommand() *cobra.Command {
 	c.Flags().StringVar(&since, "since", "24h", "only commits from this `time` on, such as 2h or 'yesterday 14:00'")
 	c.Flags().StringVar(&until, "until", "", "only commits up to this `time`")
 	c.Flags().StringVar(&in.Table, "table", "", "list each commit that has changed the table of this `name`")
+	c.Flags().BoolVar(&reverts, "revert", false, "put back the rows that the commits have deleted or overwritten")
+	c.Flags().BoolVar(&revert.KeepNewer, "keep-newer", false,
+		"revert without the values that conflict with later writes")
+	c.Flags().BoolVar(&revert.DryRun, "dry-run", false, "print the SQL of the revert, and change nothing")
+	c.Flags().BoolVarP(&yes, "yes", "y", false, "revert without asking")
+	c.MarkFlagsMutuallyExclusive("revert", "table")
 	return c
 }
 
-// findChanges asks the host that has an environment's data.
-func (a *app) findChanges(ctx context.Context, name string, in model.ChangesRequest) (list model.ChangeList, _ error) {
+// askHost has the host with an environment's data answer a request. `failure` begins the error. The input may be nil.
+func (a *app) askHost(
+	ctx context.Context, name, failure string, r model.DataRequest, in io.Reader, out io.Writer,
+) error {
 	api, err := a.Client(ctx)
 	if err != nil {
-		return list, err
+		return err
 	}
-	command, err := shell.Call3(ctx, a.App, (*client.Client).Exec, "", name, model.ExecRequest{Run: in.Command()})
+	request := model.ExecRequest{Run: r.Command(), Input: in != nil, Timeout: model.Duration(24 * time.Hour)}
+	command, err := shell.Call3(ctx, a.App, (*client.Client).Exec, "", name, request)
 	if err != nil {
-		return list, err
+		return err
 	}
-	var answer bytes.Buffer
-	s := session{app: a, api: api, Command: command, muchInput: new(atomic.Bool), out: &answer, errs: new(bytes.Buffer)}
+	ctx, leave := context.WithCancelCause(ctx)
+	defer leave(nil)
+	s := session{app: a, api: api, Command: command, muchInput: new(atomic.Bool), out: out, errs: a.IO.Err}
+	if in != nil {
+		go s.sendInput(ctx, in, leave) // It ends with the input.
+	}
 	ended, err := s.copyOutput(ctx)
 	switch {
-	case ctx.Err() != nil:
-		_ = s.stop(context.WithoutCancel(ctx)) // It only returns an exit status.
-		return list, context.Cause(ctx)
 	case err != nil:
-		return list, err
-	case ended.ExitCode != nil && *ended.ExitCode != 0: // A keeper that knows the command starts no process.
-		return list, errCommand.Because("the keeper of %s is too old to list changes", ended.Host).
+		_ = s.stop(context.WithoutCancel(ctx)) // It only returns an exit status.
+		return errors.Join(context.Cause(ctx), err)
+	case ended.ExitCode != nil && *ended.ExitCode == notFound: // A keeper that knows the request starts no process.
+		return errCommand.Because("%s, because the keeper of %s is too old", failure, ended.Host).
 			Hinted("upgrade it; see: forgeyard fleet upgrade --help")
 	case ended.State != model.CommandSucceeded:
-		return list, errCommand.Because("the changes of %s cannot be listed: %s", name, ended.Reason).
-			Hinted("see: forgeyard env status %s", name)
+		return errCommand.Because("%s: %s", failure, ended.Reason).Hinted("see: forgeyard env status %s", name)
+	}
+	return nil
+}
+
+// notFound is the exit status for a program that does not exist.
+const notFound = 127
+
+func (a *app) findChanges(ctx context.Context, name string, in model.ChangesRequest) (list model.ChangeList, _ error) {
+	var answer bytes.Buffer
+	failure := "the changes of " + name + " cannot be listed"
+	if err := a.askHost(ctx, name, failure, model.DataRequest{Changes: &in}, nil, &answer); err != nil {
+		return list, err
 	}
 	return list, json.Unmarshal(answer.Bytes(), &list)
 }
@@ -96,7 +134,7 @@ func (a *app) setBefore(ctx context.Context, name string, in *model.RestoreReque
 		return err
 	}
 	for _, c := range list.Commits {
-		a.progress("the commit %s has %s", c.ID, describeChanges(c.Changes, false))
+		a.progress("the commit %s has %s", c.ID, model.DescribeChanges(c.Changes, false))
 		in.Snapshot = c.Before
 	}
 	if in.Snapshot == "" {
@@ -117,7 +155,7 @@ func drawChanges(p *shell.Painter, name string, list model.ChangeList) {
 		p.Line("no unusual commit has deleted or overwritten rows")
 	}
 	for _, c := range list.Commits {
-		text := describeChanges(c.Changes, len(databases) > 1)
+		text := model.DescribeChanges(c.Changes, len(databases) > 1)
 		if c.Partial {
 			text += "; it began earlier, and may have changed more"
 		}
@@ -127,7 +165,7 @@ func drawChanges(p *shell.Painter, name string, list model.ChangeList) {
 		p.Line("%d smaller commits are left out; narrow the list with --table, --since and --until", list.More)
 	}
 	for _, r := range list.Routine {
-		p.Hanging(4, "routine: %d similar commits %s", r.Commits, describeChanges(r.Changes, len(databases) > 1))
+		p.Hanging(4, "routine: %d similar commits %s", r.Commits, model.DescribeChanges(r.Changes, len(databases) > 1))
 	}
 	if list.From.Before(list.To) {
 		p.Line("\nsearched from %s to %s", local(list.From), local(list.To))
@@ -138,31 +176,8 @@ func drawChanges(p *shell.Painter, name string, list model.ChangeList) {
 		p.Line("%s: the bucket lacks a part of that WAL", p.Warn("warning"))
 	}
 	if len(list.Commits) > 0 {
-		p.Line("to get the data from before a commit into a copy:")
-		p.Line("  forgeyard env restore COPY --from %s --before %s", name, list.Commits[0].ID)
+		p.Line("to put the rows of the first back, or to read the data from before it:")
+		p.Line("  forgeyard env changes %s %s --revert", name, list.Commits[0].ID)
+		p.Line("  forgeyard env exec -it %s --before %s -- psql", name, list.Commits[0].ID)
 	}
-}
-
-// describeChanges returns a text such as "deleted customers 1, orders 39; updated reviews 4". The changes are ordered
-// by their kinds.
-func describeChanges(changes []model.TableChange, withDatabase bool) string {
-	var text strings.Builder
-	for i, c := range changes {
-		switch {
-		case i == 0:
-			text.WriteString(string(c.Kind) + " ")
-		case c.Kind != changes[i-1].Kind:
-			text.WriteString("; " + string(c.Kind) + " ")
-		default:
-			text.WriteString(", ")
-		}
-		if withDatabase {
-			text.WriteString(c.Database + ":")
-		}
-		text.WriteString(c.Table)
-		if c.Rows > 0 {
-			fmt.Fprint(&text, " ", c.Rows)
-		}
-	}
-	return text.String()
 }

@@ -355,7 +355,13 @@ func dataFacts(d *model.Data) (facts [][2]string) {
 	if d == nil {
 		return nil
 	}
-	facts = [][2]string{{"home", d.Home}, {"volumes", strings.Join(d.Volumes, ", ")}}
+	volumes := slices.Clone(d.Volumes)
+	for i, name := range volumes {
+		if bytes := d.VolumeBytes[name]; bytes > 0 {
+			volumes[i] += " " + render.Bytes(bytes)
+		}
+	}
+	facts = [][2]string{{"home", d.Home}, {"volumes", strings.Join(volumes, ", ")}}
 	if b := d.Backup; b != nil && b.Last != nil {
 		facts = append(facts, [2]string{"backup", fmt.Sprintf("%s, %s, snapshot %s", deliverycmd.Since(b.Last.Time), render.Bytes(b.Last.Bytes), b.Last.ID)})
 	} else if b != nil {

@@ -31,6 +31,7 @@ func (a *app) envExecCommand() *cobra.Command {
 	var in model.ExecRequest
 	var terminal bool
 	var limit time.Duration
+	var at, before string
 	c := &cobra.Command{
 		Use: "exec ENV -- COMMAND...", Short: "Run a command with the live revision and its secrets", Args: shell.Args(2, -1, "ENV -- COMMAND..."),
 		Annotations: map[string]string{shell.OwnSignals: "true"},
@@ -48,6 +49,16 @@ func (a *app) envExecCommand() *cobra.Command {
 			if _, isFile := a.IO.In.(*os.File); terminal && in.Input && (!a.IO.InTTY || !isFile) {
 				return shell.Usagef("leave out -t", "-it needs a terminal as its input")
 			}
+			var past model.RestoreRequest
+			if err := setMoment(&past, at); err != nil {
+				return err
+			}
+			if err := a.setBefore(c.Context(), name, &past, before); err != nil {
+				return err
+			}
+			if past.Snapshot != "" {
+				in.Run = model.DataRequest{Past: &model.PastRequest{Moment: past.Snapshot, Run: argv}}.Command()
+			}
 			command, err := shell.Call3(c.Context(), a.App, (*client.Client).Exec, "", name, in)
 			if err != nil {
 				return err
@@ -62,6 +73,9 @@ func (a *app) envExecCommand() *cobra.Command {
 	c.Flags().BoolVarP(&terminal, "tty", "t", false, "give the command a terminal")
 	c.Flags().StringVar(&in.Host, "host", "", "run it on this host (default: the home, or the host with the oldest volumes, or any)")
 	c.Flags().DurationVar(&limit, "limit", model.DefaultCommandTimeout, "stop the command after this time, up to 24h")
+	c.Flags().StringVar(&at, "at", "", "run it on a passing copy of the data as it was at this `time`")
+	c.Flags().StringVar(&before, "before", "", "like --at, for the moment before a `commit` of env changes")
+	c.MarkFlagsMutuallyExclusive("at", "before")
 	return c
 }
 
@@ -109,7 +123,8 @@ func (a *app) attach(ctx context.Context, command model.Command, in model.ExecRe
 		defer signal.Stop(resized)
 	}
 	if in.Input {
-		go s.sendInput(ctx, leave) // This goroutine runs until the process exits, because a read of standard input cannot be interrupted.
+		// This goroutine runs until the process exits, because a read of standard input cannot be interrupted.
+		go s.sendInput(ctx, a.IO.In, leave)
 	}
 	go s.sendSignals(ctx, interrupts, resized, leave) // This goroutine exits when ctx is done.
 	if _, isFile := a.IO.Out.(*os.File); isFile {

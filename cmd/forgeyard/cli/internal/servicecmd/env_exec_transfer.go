@@ -121,8 +121,8 @@ type inputSender struct {
 	portion   int // the size of one transfer, which adapts to the connection's speed
 }
 
-func (s session) sendInput(ctx context.Context, leave func(error)) {
-	input, sender := newReadAhead(s.IO.In), inputSender{session: s, portion: model.MaxCommandData}
+func (s session) sendInput(ctx context.Context, in io.Reader, leave func(error)) {
+	input, sender := newReadAhead(in), inputSender{session: s, portion: model.MaxCommandData}
 	var data []byte
 	var err, ended error
 	for err == nil && ended == nil {

@@ -80,7 +80,8 @@ func (c Cluster) Pending(ctx context.Context) (notes []string, err error) {
 		case configure:
 			notes = append(notes, s.Node.Host+" gets new files for Patroni and HAProxy")
 		case allowLog:
-			notes = append(notes, "the fleet's backup gets Patroni's log, so that any moment can be restored")
+			notes = append(notes, "the fleet's backup gets Patroni's log, so that any moment can be restored, "+
+				"and a mistake reverted")
 		case share:
 			notes = append(notes, "PostgreSQL gets the settings of "+c.Patroni.File())
 		}
@@ -282,9 +283,11 @@ func (c Cluster) CreateLogins(ctx context.Context) error {
 	return c.onPrimary(ctx, sql.String())
 }
 
-// AllowLog lets the daemons stream the log into the fleet's backup.
+// AllowLog lets the daemons stream the log into the fleet's backup. It also lets the owner of a database write to it
+// without firing its triggers, as a revert does.
 func (c Cluster) AllowLog(ctx context.Context) error {
-	return c.onPrimary(ctx, "ALTER ROLE "+migrations.OwnerRole+" REPLICATION")
+	return c.onPrimary(ctx, "ALTER ROLE "+migrations.OwnerRole+" REPLICATION;\n"+
+		"GRANT SET ON PARAMETER session_replication_role, deadlock_timeout TO pg_database_owner")
 }
 
 func (c Cluster) onPrimary(ctx context.Context, sql string) error {

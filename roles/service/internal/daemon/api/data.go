@@ -46,6 +46,8 @@ func (p place) data() *model.Data {
 	d := &model.Data{Home: p.Home.Host}
 	if p.Served != nil && !p.IsExternal() {
 		d.Volumes = p.Served.Revision.Service.VolumeNames()
+		d.VolumeBytes = maps.Clone(p.Reports[d.Home].VolumeBytes)
+		maps.DeleteFunc(d.VolumeBytes, func(name string, _ int64) bool { return !slices.Contains(d.Volumes, name) })
 	}
 	for _, host := range slices.Sorted(maps.Keys(p.Reports)) {
 		for _, aside := range p.Reports[host].SetAside {

@@ -49,7 +49,7 @@ func (g *Gateway) serveFetch(ctx context.Context, host string, f wire.Fetch, s *
 	for {
 		n, readErr := io.ReadFull(body, chunk)
 		if n > 0 {
-			if _, err := (frames{ctx, s}).Write(chunk[:n]); err != nil {
+			if _, err := (&frames{ctx: ctx, to: s}).Write(chunk[:n]); err != nil {
 				return err
 			}
 		}

@@ -50,7 +50,7 @@ SELECT coalesce(max(id COLLATE "C"), '') FROM forge.rollouts WHERE progress->'ph
 func (g *Gateway) openMigrations(
 	ctx context.Context, host, environment, rollout string, at time.Time,
 ) (io.ReadCloser, error) {
-	source, err := g.sourceOf(ctx, host, environment, rollout)
+	source, err := g.sourceOf(ctx, host, environment, wire.Replay{Rollout: rollout})
 	if err != nil {
 		return nil, err
 	}

@@ -44,10 +44,12 @@ SELECT coalesce(r.restore->>'of', c.environment) FROM forge.commands c
   LEFT JOIN forge.rollouts r ON (r.environment, r.id) = (c.environment, $4) AND r.restore ? 'external'
  WHERE (c.host, c.environment, c.task) = ($1, $2, $3) AND c.finished_at IS NULL AND ($4 = '' OR r.finished_at IS NULL)`
 
-// sourceOf returns the environment whose data a host restores in a rollout, or drills if that is "".
-func (g *Gateway) sourceOf(ctx context.Context, host, environment, rollout string) (string, error) {
-	task := model.BackupDrillTask
-	if rollout != "" {
+// sourceOf returns the environment whose data a host restores, drills, or runs a command on.
+func (g *Gateway) sourceOf(ctx context.Context, host, environment string, ask wire.Replay) (string, error) {
+	task, rollout := model.BackupDrillTask, ask.Rollout
+	if ask.Visit != nil {
+		task, rollout = "", ""
+	} else if rollout != "" {
 		if restore, err := g.assignedRestore(ctx, host, environment, rollout); !errors.Is(err, errNotAssigned) {
 			return restore.Of, err
 		}
@@ -66,13 +68,23 @@ func (g *Gateway) sourceOf(ctx context.Context, host, environment, rollout strin
 	return sources[0], nil
 }
 
-// frames writes to a host's stream.
+// frames is a host's stream as bytes.
 type frames struct {
-	ctx context.Context
-	to  *transport.Stream
+	ctx    context.Context
+	to     *transport.Stream
+	unread []byte
 }
 
-func (f frames) Write(p []byte) (int, error) {
+func (f *frames) Read(p []byte) (n int, err error) {
+	if len(f.unread) == 0 {
+		f.unread, err = f.to.ReadFrame(f.ctx)
+	}
+	n = copy(p, f.unread)
+	f.unread = f.unread[n:]
+	return n, err
+}
+
+func (f *frames) Write(p []byte) (int, error) {
 	for chunk := range slices.Chunk(p, chunkSize) {
 		ctx, cancel := context.WithTimeout(f.ctx, 6*frameTimeout)
 		err := f.to.WriteFrame(ctx, chunk)
@@ -88,7 +100,8 @@ type replay struct {
 	*Gateway
 	wire.Replay
 	owner dumps.Owner
-	out   io.Writer
+	out   io.ReadWriter
+	ended <-chan struct{} // closed once the host has gone
 	// lines takes the progress until endProgress has been called. Only then may anything else write to out.
 	lines       chan wire.ReplayLine
 	endProgress func()
@@ -97,7 +110,7 @@ type replay struct {
 func (g *Gateway) serveReplay(
 	ctx context.Context, host string, f wire.Fetch, ask wire.Replay, s *transport.Stream,
 ) error {
-	source, err := g.sourceOf(ctx, host, f.Environment, ask.Rollout)
+	source, err := g.sourceOf(ctx, host, f.Environment, ask)
 	if err != nil {
 		refusal := wire.FetchAnswer{Error: err.Error(), Retry: !errors.Is(err, errNotAssigned)}
 		return errors.Join(write(ctx, s, refusal), err)
@@ -107,7 +120,8 @@ func (g *Gateway) serveReplay(
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	r := replay{Gateway: g, Replay: ask, out: frames{ctx, s}, lines: make(chan wire.ReplayLine, 16)}
+	r := replay{Gateway: g, Replay: ask, out: &frames{ctx: ctx, to: s}, lines: make(chan wire.ReplayLine, 16)}
+	r.ended = ctx.Done()
 	r.owner = dumps.Owner{Environment: source, Fleet: g.View().ClusterID.String()}
 	var progress tasks.Children
 	telling, stop := context.WithCancel(ctx)
@@ -147,7 +161,10 @@ func (r replay) tellProgress(ctx context.Context) error {
 		case line = <-r.lines:
 		case <-time.After(replayPulse):
 		case <-ctx.Done():
-			return nil
+			if len(r.lines) == 0 {
+				return nil
+			}
+			continue
 		}
 		if err := json.NewEncoder(r.out).Encode(line); err != nil {
 			return err
@@ -163,6 +180,9 @@ func (r replay) note(text string) {
 }
 
 func (r replay) run(ctx context.Context) error {
+	if r.Visit != nil && r.FleetLog != nil {
+		return r.visit(ctx)
+	}
 	origin, ok := dumps.ParseOrigin(r.Database)
 	if !ok || r.FleetLog == nil {
 		return pglog.ErrNotLogged
@@ -179,9 +199,13 @@ func (r replay) run(ctx context.Context) error {
 			return err
 		}
 	}
+	return r.sendDump(ctx, origin.Name)
+}
+
+func (r replay) sendDump(ctx context.Context, name string) error {
 	request := pglog.Request{Time: r.Time, Recovers: r.Recovers, Undated: r.Undated, Note: r.note}
 	return r.FleetLog.Replay(ctx, request, func(ctx context.Context, s pglog.Scratch) error {
-		last, err := r.dump(ctx, s, origin.Name)
+		last, err := r.dump(ctx, s, name)
 		if err != nil {
 			return err
 		}
@@ -207,6 +231,20 @@ func (r replay) present(ctx context.Context, state pglog.SharedState) (now time.
 	return now, r.Store.QueryRow(ctx, "SELECT clock_timestamp()").Scan(&now)
 }
 
+// admitOwner lets the owner of the environment's database log into a scratch server, and returns it. The role of the
+// URL may have had rights that the owner lacks; `grant` may add to those.
+func (r replay) admitOwner(ctx context.Context, conn *pgx.Conn, name, grant string) (role string, err error) {
+	err = conn.QueryRow(ctx, "SELECT pg_get_userbyid(datdba)::text"+dumps.OwnedSQL, name, r.owner.Mark()).Scan(&role)
+	if errors.Is(err, pgx.ErrNoRows) {
+		return "", fmt.Errorf("%w, or %s had not yet backed it up", pglog.ErrNoDatabase, r.owner.Environment)
+	} else if err != nil {
+		return "", err
+	}
+	const allowSQL = `ALTER ROLE %[1]s LOGIN INHERIT BYPASSRLS CONNECTION LIMIT -1; `
+	_, err = conn.Exec(ctx, fmt.Sprintf(allowSQL+grant, pgx.Identifier{role}.Sanitize()))
+	return role, err
+}
+
 // dump writes a database into the scratch folder as its owner, with the script of an ordinary backup.
 func (r replay) dump(ctx context.Context, s pglog.Scratch, name string) (last wire.ReplayLine, err error) {
 	conn, err := pgx.ConnectConfig(ctx, s.Config)
@@ -214,16 +252,8 @@ func (r replay) dump(ctx context.Context, s pglog.Scratch, name string) (last wi
 		return last, err
 	}
 	defer conn.Close(ctx)
-	var role string
-	err = conn.QueryRow(ctx, "SELECT pg_get_userbyid(datdba)::text"+dumps.OwnedSQL, name, r.owner.Mark()).Scan(&role)
-	if errors.Is(err, pgx.ErrNoRows) {
-		return last, fmt.Errorf("%w, or %s had not yet backed it up", pglog.ErrNoDatabase, r.owner.Environment)
-	} else if err != nil {
-		return last, err
-	}
-	// The role of the URL may have had rights that the owner lacks.
-	const allowSQL = `ALTER ROLE %[1]s LOGIN INHERIT BYPASSRLS CONNECTION LIMIT -1; GRANT pg_read_all_data TO %[1]s`
-	if _, err := conn.Exec(ctx, fmt.Sprintf(allowSQL, pgx.Identifier{role}.Sanitize())); err != nil {
+	role, err := r.admitOwner(ctx, conn, name, "GRANT pg_read_all_data TO %[1]s")
+	if err != nil {
 		return last, err
 	}
 	login := url.Values{"host": {s.Config.Host}, "port": {fmt.Sprint(s.Config.Port)}, "user": {role}, "dbname": {name}}

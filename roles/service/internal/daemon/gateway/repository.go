@@ -8,6 +8,7 @@ import (
 	"context"
 	"encoding/json"
 	"io"
+	"maps"
 	"slices"
 	"time"
 
@@ -190,6 +191,7 @@ func storableData(r *wire.Report) (texts []*string) {
 			texts = append(texts, &l.Gaps[i].History, &l.Gaps[i].Cause)
 		}
 	}
+	maps.DeleteFunc(r.VolumeBytes, func(name string, _ int64) bool { return store.Text(name, 64) != name })
 	r.SetAside = r.SetAside[:min(len(r.SetAside), wire.MaxSetAside)]
 	for i := range r.SetAside {
 		texts = append(texts, &r.SetAside[i].Host, &r.SetAside[i].Path)

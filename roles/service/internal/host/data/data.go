@@ -1,7 +1,7 @@
 // Package data assembles what protects an environment's volumes on a host. Each of its packages imports only those
 // below it:
 //
-//	changes     finds the commits that have deleted or overwritten rows
+//	changes     finds the commits that have deleted or overwritten rows, and has package revert take them back
 //	restore     checks, fills, verifies and switches the data of a restore, and runs drills
 //	backup      takes dumps, snapshots, base backups and restore points, and ships the WAL or the journal
 //	scratch     runs a second server without a network, and fills it by a load or a replay

@@ -9,7 +9,6 @@ import (
 	"io"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/changes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/identity"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/workspace"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/tasks"
@@ -48,15 +47,6 @@ func (d *Data) runTask(ctx context.Context, job tasks.BackupJob) (*wire.BackupRe
 		return d.Restores.TakeStep(ctx, job)
 	}
 	return d.backups.Run(ctx, job)
-}
-
-// Changes implements tasks.Backups. It is safe for concurrent use.
-func (d *Data) Changes(ctx context.Context, rev model.Revision, r model.ChangesRequest) (model.ChangeList, error) {
-	if rev.External != nil {
-		return model.ChangeList{}, errors.New("only a PostgreSQL in a container can be searched, " +
-			"and not one on Patroni or at a provider")
-	}
-	return changes.Find(ctx, d.wal, r)
 }
 
 // hasLoadedOtherMigrations reports whether a snapshot has other migrations than the fleet takes the data to have.

@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/local"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/transport"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // Config holds a link's settings and dependencies. Only Resolve is optional.
@@ -339,7 +340,21 @@ func (s *session) download(ctx context.Context, need local.Need) {
 	if err != nil {
 		return
 	}
+	var sending tasks.Children
+	defer sending.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	defer end()
+	if ask, _ := need.Fetch.ReplayOf(); ask.Visit != nil && stream != nil { // Only such a request has an input.
+		sending.Go(func() {
+			defer cancel()
+			for chunk := make([]byte, 32<<10); ; {
+				if n, err := conn.Read(chunk); err != nil || stream.WriteFrame(ctx, chunk[:n]) != nil {
+					return
+				}
+			}
+		})
+	}
 	for answer.Error == "" && err == nil {
 		err = copyFrame(ctx, stream, conn)
 	}

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -46,8 +45,8 @@ type Runner interface {
 // taking a backup, for checking the restic repository, and for a drill.
 type Backups interface {
 	Run(ctx context.Context, job BackupJob) (*wire.BackupResult, error)
-	// Changes answers the command of model.ChangesRequest.
-	Changes(ctx context.Context, rev model.Revision, r model.ChangesRequest) (model.ChangeList, error)
+	// Answer takes the place of the process of an attached command.
+	Answer(ctx context.Context, rev model.Revision, r model.DataRequest, c process.Command) error
 }
 
 // Skipped is the error of a drill that has shown nothing about the backup. It is the reason.
@@ -213,13 +212,10 @@ func (s *Set) run(id string, g wire.ClaimedCommand, rev model.Revision, stopped 
 		err = s.cfg.Stage(ctx, rev)
 	}
 	var backup *wire.BackupResult
-	switch request, asksForChanges := model.ChangesRequestOf(g.Run); {
+	switch request, isOfData := model.DataRequestOf(g.Run); {
 	case err != nil:
-	case asksForChanges && g.Task == "":
-		var list model.ChangeList
-		if list, err = s.cfg.Backups.Changes(ctx, rev, request); err == nil {
-			err = json.NewEncoder(c.Attached.Output).Encode(list)
-		}
+	case isOfData && g.Task == "":
+		err = s.cfg.Backups.Answer(ctx, rev, request, c)
 	case g.Repository != nil:
 		backup, err = s.cfg.Backups.Run(ctx, BackupJob{Task: g.Task, Repository: *g.Repository, Revision: rev, Stopped: stopped, Until: c.Until, Log: log})
 	default:

@@ -77,7 +77,7 @@ func (l *Link) Migrations(ctx context.Context, environment, rollout string, at t
 }
 
 // Replay returns a daemon's answer to a request for a moment of the fleet's log.
-func (l *Link) Replay(ctx context.Context, environment string, ask wire.Replay) (io.ReadCloser, error) {
+func (l *Link) Replay(ctx context.Context, environment string, ask wire.Replay) (io.ReadWriteCloser, error) {
 	d, err := l.Fetch(ctx, ask.Fetch(environment))
 	if err != nil {
 		return nil, err
@@ -99,6 +99,8 @@ func (w watched) Read(p []byte) (int, error) {
 	_ = w.Conn.SetReadDeadline(time.Now().Add(Stall)) // Read reports a closed connection.
 	return w.Conn.Read(p)
 }
+
+func (w watched) Write(p []byte) (int, error) { return w.Conn.Write(p) }
 
 func (w watched) Close() error {
 	w.release()

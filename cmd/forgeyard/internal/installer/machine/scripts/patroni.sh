@@ -18,7 +18,8 @@ state) # state: prints one fact a line
 	[ ! -e "/var/lib/postgresql/$name/PG_VERSION" ] || echo has postgresql
 	! command -v haproxy >/dev/null || echo has haproxy
 	PGCONNECT_TIMEOUT=2 runuser -u postgres -- psql -XAtqw -h /var/run/postgresql -p 5440 2>/dev/null </dev/null \
-		-c "SELECT 'has barred-owner' FROM pg_roles WHERE rolname = 'forgeyard_owner' AND NOT rolreplication" || :
+		-c "SELECT 'has barred-owner' FROM pg_roles WHERE rolname = 'forgeyard_owner' AND NOT (rolreplication
+			AND has_parameter_privilege('pg_database_owner', 'session_replication_role', 'SET'))" || :
 	for unit in etcd patroni forgeyard-haproxy; do
 		case $(systemctl is-active $unit) in active | activating | reloading) echo "runs $unit" ;; esac
 	done

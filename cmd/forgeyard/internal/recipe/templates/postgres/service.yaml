@@ -11,7 +11,9 @@ protocol: tcp
 port: 5432
 
 # The server ends a statement whose client has gone, such as that of an aborted migration, and releases its locks.
-args: [postgres, -c, client_connection_check_interval=2s]
+# It logs each statement that takes over a second, without its parameters.
+args: [postgres, -c, client_connection_check_interval=2s,
+  -c, log_min_duration_statement=1s, -c, log_parameter_max_length=0]
 
 volumes:
   data: /var/lib/postgresql/data

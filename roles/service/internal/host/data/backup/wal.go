@@ -111,6 +111,9 @@ func (l *WAL) repository() string {
 	return l.ordered
 }
 
+// IsOrdered reports whether the host is to store a WAL or a journal.
+func (l *WAL) IsOrdered() bool { return l.repository() != "" }
+
 // Follow takes the repository that an order names, or "".
 func (l *WAL) Follow(address string) {
 	switch address {

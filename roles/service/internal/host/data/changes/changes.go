@@ -1,6 +1,6 @@
 // Package changes finds the commits that have deleted or overwritten rows of an environment's PostgreSQL.
 //
-// This file reads them from the WAL that the host has stored.
+// This file answers a search.
 package changes
 
 import (
@@ -12,37 +12,49 @@ import (
 	"github.com/jackc/pglogrepl"
 
 	"github.com/forgeyard/forgeyard/roles/internal/pglog"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/backup"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// catchUpLimit is how long a search waits for the bucket to have the last commits.
-const catchUpLimit = 10 * time.Second
+func parseCommit(text string) (pglog.Position, error) {
+	p, err := pglogrepl.ParseLSN(text)
+	if err != nil || p == 0 {
+		return 0, fmt.Errorf("%.40q is not a commit like 0/4A062E8", text)
+	}
+	return p, nil
+}
 
-// Find answers a request from the present history of a WAL.
-func Find(ctx context.Context, wal *backup.WAL, r model.ChangesRequest) (list model.ChangeList, err error) {
-	search := pglog.Search{Since: r.Since, Until: cmp.Or(r.Until, time.Now().Add(catchUpLimit))}
+// Source is a PostgreSQL with the present history of its stored WAL.
+type Source interface {
+	// Live returns the running server.
+	Live() (pglog.Server, error)
+	// History returns the id by which an environment can restore a position, or "".
+	History() string
+	// Point returns the present moment once the bucket has it.
+	Point(context.Context) (restorepoint.Moment, error)
+	// Relations returns the known ones from old to new.
+	Relations(context.Context) []pglog.Relation
+	Commits(context.Context, pglog.Search, func(pglog.Commit)) (pglog.Searched, error)
+	Tuples(context.Context, []pglog.Position) ([]pglog.Commit, error)
+	// Visit calls `use` with a server that has replayed the WAL up to a position.
+	Visit(ctx context.Context, at restorepoint.Moment, use func(pglog.Server) error) error
+}
+
+// Find answers a request.
+func Find(ctx context.Context, source Source, r model.ChangesRequest) (list model.ChangeList, err error) {
+	search := pglog.Search{Since: r.Since, Until: cmp.Or(r.Until, time.Now().Add(time.Minute))}
 	if r.Commit != "" {
-		if search.Commit, err = pglogrepl.ParseLSN(r.Commit); err != nil || search.Commit == 0 {
-			return list, fmt.Errorf("%.40q is not a commit like 0/4A062E8", r.Commit)
+		if search.Commit, err = parseCommit(r.Commit); err != nil {
+			return list, err
 		}
 	}
-	store, history, err := wal.Stored(ctx)
-	if err != nil {
-		return list, err
-	}
-	if shipment, err := wal.Running(); err == nil {
-		catchUp, cancel := context.WithTimeout(ctx, catchUpLimit)
-		defer cancel()
-		_, _ = backup.Mark(catchUp, shipment, "") // The list says where the stored WAL ends.
-	}
-	relations := wal.LearnRelations(ctx)
-	ranking := newRanking(history.ID, relations, r.Table)
+	_, _ = source.Point(ctx) // The list says where the stored WAL ends.
+	ranking := newRanking(source.History(), source.Relations(ctx), r.Table)
 	if r.Table != "" && !ranking.hasTable() {
 		return list, fmt.Errorf("no database has had a table %.80q; write its schema too, unless that is public",
 			r.Table)
 	}
-	searched, err := pglog.ReadCommits(ctx, store, history, search, ranking.add)
+	searched, err := source.Commits(ctx, search, ranking.add)
 	if err != nil {
 		return list, err
 	}

@@ -48,6 +48,9 @@ func newRanking(history string, relations []pglog.Relation, table string) *ranki
 		history: history, table: table, relations: map[pglog.File]pglog.Relation{}, newest: map[tableID]pglog.File{},
 		databases: map[uint32]string{}, shapes: map[string]*shape{},
 	}
+	for _, relation := range relations { // A relation's first file has the number of its OID.
+		r.relations[pglog.File{Database: relation.Database, Number: relation.OID}] = relation
+	}
 	for _, relation := range relations {
 		r.relations[relation.File], r.newest[tableID{relation.Database, relation.OID}] = relation, relation.File
 		r.databases[relation.Database] = cmp.Or(relation.DatabaseName, r.databases[relation.Database])

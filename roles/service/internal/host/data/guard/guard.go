@@ -47,6 +47,7 @@ type Guard struct {
 	permit  home.Permit
 	file    recordFile
 	aside   setAside
+	sizes   volumeSizes
 	mark    useMark
 	folders folderSwitch
 
@@ -199,6 +200,7 @@ func (g *Guard) Save() error {
 	}
 	if r.Number > 0 {
 		g.aside.survey(g.Loop, volumes.SetAside(g.Folder, r.Elsewhere()))
+		g.sizes.survey(g.Loop, g.Folder)
 	}
 	return g.file.save(*r)
 }
@@ -242,6 +244,7 @@ func (g *Guard) Report(r *wire.Report, cluster string) {
 		r.Home = &stored.Home
 	}
 	r.VolumesSince, r.SetAside = g.host.Record.VolumesSince, g.aside.sizes()
+	r.VolumeBytes = g.sizes.bytes
 	r.Refusal = cmp.Or(g.host.Doubt(), g.host.Loss())
 	r.Problem = cmp.Or(g.host.Doubt(), r.Problem, g.folders.problem, g.host.Loss())
 	if r.Step == model.Staged || r.Step == model.Prepared {

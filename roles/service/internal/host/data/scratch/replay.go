@@ -49,6 +49,8 @@ type Moment struct {
 	Unlogged *UnloggedRows // nil leaves the unlogged tables empty
 	// Prepare is called while the replayed server runs, if the service can use its files. It may be nil.
 	Prepare func(context.Context, model.Snapshot) error
+	// Visit, unless it is nil, is called in place of all that follows the replay. The files are of no use afterwards.
+	Visit func(context.Context, Server) error
 }
 
 // Lay puts a moment into the empty scratch folder. If the service's server cannot use the replayed files, it leaves a
@@ -122,6 +124,9 @@ func (s Server) replay(ctx context.Context, m Moment, facts repository.BaseFacts
 		History: facts.History, Directory: facts.Directory, Needs: facts.Needs, Server: server, Run: s.runReplayer,
 	}
 	err = m.Replay.Replay(ctx, replayer, func(ctx context.Context, replay pglog.Replay) error {
+		if m.Visit != nil {
+			return m.Visit(ctx, s)
+		}
 		result = Laid{Snapshot: m.Snapshot, Notes: replay.Notes}
 		result.End = restorepoint.Moment{
 			Time: m.Snapshot.Time, History: m.Point.Span.Stream, Position: uint64(replay.End),

@@ -5,8 +5,12 @@ package workspace
 import (
 	"cmp"
 	"context"
+	"errors"
 	"strings"
 
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/internal/tail"
 	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
@@ -23,6 +27,24 @@ func (w Workspace) OpenExternal(rev model.Revision) (dumps.Database, error) {
 		return dumps.Database{}, err
 	}
 	return dumps.Open(rev.Service, *rev.External, values[rev.External.URLSecret])
+}
+
+// ServerInFleet returns the fleet's Patroni, with the login of an environment whose database is there.
+func (w Workspace) ServerInFleet(rev model.Revision) (pglog.Server, error) {
+	if rev.External.Disk == "" {
+		return pglog.Server{}, errors.New("its database is at a provider, whose server and WAL are not ours; " +
+			"use the provider's tools, or restore a snapshot into a copy")
+	}
+	db, err := w.OpenExternal(rev)
+	if err != nil {
+		return pglog.Server{}, err
+	}
+	config, err := pgx.ParseConfig(db.Login().URL())
+	if err != nil {
+		return pglog.Server{}, errors.New("the secret " + rev.External.URLSecret + " cannot be used")
+	}
+	config.Database = db.Login().Database()
+	return pglog.Server{Config: config, Shared: true}, nil
 }
 
 // scriptError is a script's own account of its failure.

@@ -77,7 +77,7 @@ type Daemon interface {
 	Repository(ctx context.Context, environment, rollout string) (wire.Repository, error)
 	Log(ctx context.Context, environment string) (wire.Repository, error)
 	Migrations(ctx context.Context, environment, rollout string, at time.Time) (wire.Migrations, error)
-	Replay(ctx context.Context, environment string, ask wire.Replay) (io.ReadCloser, error)
+	Replay(ctx context.Context, environment string, ask wire.Replay) (io.ReadWriteCloser, error)
 }
 
 // Runner runs a service's dump commands, and reports whether any of its processes was killed. See process.Runner.
