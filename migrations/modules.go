@@ -68,6 +68,7 @@ var moduleFolders = []string{
 	"attempts",
 	"fleetlog",
 	"cancellations",
+	"copies",
 }
 
 // Modules lists this binary's migration modules, in the order in which they are applied.

@@ -56,6 +56,8 @@ const (
 	EnvDeploy Permission = "env.deploy" // EnvDeploy also permits aborting, rolling back, restarting and stopping.
 	EnvManage Permission = "env.manage" // set and delete environments, label and remove hosts
 	EnvExec   Permission = "env.exec"   // run any command with a service's secrets and data
+	// EnvPreview permits shipping, reading and deleting previews, and nothing else.
+	EnvPreview Permission = "env.preview"
 )
 
 // These are the permissions for stored secrets. Neither permits reading a secret's value.
@@ -68,7 +70,8 @@ const (
 func Permissions() []Permission {
 	return []Permission{RunSubmit, RunRead, RunCancel, ClusterRead, ClusterManage, ClusterMaintenance, ClusterRecover,
 		ReleaseRead, ReleaseCreate, ReleasePromote, ReleaseApprove, ReleaseManage, DeployRead, DeployApply, HookCall,
-		BuildRead, BuildStart, BuildCancel, BuildApprove, RepoManage, EnvRead, EnvDeploy, EnvManage, EnvExec, SecretRead, SecretManage}
+		BuildRead, BuildStart, BuildCancel, BuildApprove, RepoManage, EnvRead, EnvDeploy, EnvManage, EnvExec,
+		EnvPreview, SecretRead, SecretManage}
 }
 
 // Known reports whether p is one of Forgeyard's built-in permissions.
@@ -104,6 +107,9 @@ type Route struct {
 	// Scope tells which resource a request is about. A caller whose permission covers only some resources, such
 	// as one repository, may use the route for those. If Scope is nil, such callers cannot use the route at all.
 	Scope *Scope
+	// Previews opens the route to a caller who has only EnvPreview. Its Name returns the result of [Project] for a
+	// request that concerns only previews, and otherwise "".
+	Previews *Scope
 
 	// Upload is the maximum body size in bytes of a route that takes an upload instead of JSON. Zero means a JSON route, to
 	// which the server's body limit applies. An upload does not time out as long as data keeps arriving.

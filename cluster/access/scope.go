@@ -61,7 +61,7 @@ func (p Permission) Check(custom []Permission) error {
 		return fmt.Errorf("%.200q does not say whose secrets it covers; write %s:repo/acme/shop, %[2]s:env/shop/production or %[2]s:env/shop/*", p, plain)
 	case !scopeForm.MatchString(scope) || strings.HasSuffix(scope, "/"), plain.ofProjects() && strings.Contains(below, "/"):
 		return fmt.Errorf("%.200q has no valid scope; write a name, or a prefix followed by *, such as %s:shop/*", p, plain)
-	case plain == ReleaseCreate && nested && below != "*":
+	case (plain == ReleaseCreate || plain == EnvPreview) && nested && below != "*":
 		return fmt.Errorf("this permission can be limited to a project, but not to a channel; write %s:%s", plain, strings.TrimSuffix(scope, "/"+below))
 	}
 	return nil

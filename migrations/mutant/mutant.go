@@ -67,6 +67,7 @@ const (
 	LogGapUnchecked          Name = "log-gap-unchecked"           // a restore is planned across a missing piece
 	DumpCountsFromItsEnd     Name = "dump-counts-from-its-end"    // a recovery prefers a dump that lacks writes
 	JournalScansUnguarded    Name = "journal-scans-unguarded"     // SQLite is compared while it changes
+	PreviewErasesOthers      Name = "preview-erases-others"       // an erasure does not ask whose environment it is
 
 	UndoProbesWithoutDomain Name = "undo-probes-without-domain" // the old version is probed at its address
 	UndoRestoresUnusedData  Name = "undo-restores-unused-data"  // an undo restores a database that is not under uses

@@ -178,6 +178,21 @@ func (c *Client) CancelCommand(ctx context.Context, environment, id string) (ser
 	return post[service.Command](ctx, c, below("environments", environment+"/commands/"+id+"/cancel"), "", noFields{})
 }
 
+// Preview returns the state of a preview, which need not exist.
+func (c *Client) Preview(ctx context.Context, name string) (service.Preview, error) {
+	return get[service.Preview](ctx, c, below("previews", name), nil)
+}
+
+// ShipPreview gives a preview a version, and creates it unless it exists. It returns before that version runs.
+func (c *Client) ShipPreview(ctx context.Context, name string, in service.PreviewRequest) (service.Preview, error) {
+	return post[service.Preview](ctx, c, below("previews", name), "", in)
+}
+
+// DeletePreview begins to erase a preview.
+func (c *Client) DeletePreview(ctx context.Context, name string, in service.PreviewDeletion) (service.Preview, error) {
+	return post[service.Preview](ctx, c, below("previews", name)+"/delete", "", in)
+}
+
 // Exec runs a command with the live revision on one host. Read its output with CommandOutput.
 func (c *Client) Exec(ctx context.Context, key, environment string, in service.ExecRequest) (service.Command, error) {
 	return post[service.Command](ctx, c, below("environments", environment)+"/exec", key, in)

@@ -135,6 +135,7 @@ func New(host module.Host, cfg ModuleConfig) (m module.Module, coordinated Coord
 	}
 	host.Bus.Subscribe(events.Rollouts, routes.Reports.Notify)
 	routes.ACME, routes.Vault, routes.FleetLog = cfg.ACME.Directory != "", cfg.Vault, cfg.FleetLog
+	rollouts.RequestFor = routes.RequestFor
 	coordinated.placement = routes.Placement
 	services := []actors.Service{{Name: "host-links", Run: links.Run}}
 	if cfg.Console.Name != "" {

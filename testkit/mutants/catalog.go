@@ -171,6 +171,10 @@ func Catalog() []Case {
 			mutant.JournalScansUnguarded, "a moment of a busy SQLite is damaged",
 			Test{"roles/service/internal/host/journal", "^TestEveryMomentOfSQLiteHasAPrefixOfItsCommits$"},
 		},
+		{
+			mutant.PreviewErasesOthers, "the erasure of a preview stops and deletes production",
+			Test{"testkit/suites/services", "^TestErasureSparesAnEnvironmentThatIsNotThePreviews$"},
+		},
 		{mutant.UndoProbesWithoutDomain, "an undo discards the data, and the old version is never healthy", badDays},
 		{mutant.UndoRestoresUnusedData, "an undo of staging discards production's orders", badDays},
 		{mutant.CancelHidesLoss, "a cancelled undo has discarded orders, and does not say so", badDays},

@@ -237,6 +237,7 @@ func (a *app) ciRecipeCommand(system recipe.CISystem, title, defaultBranch strin
 	flags.StringSliceVar(&r.Servers, "server", nil, "without that, the `name` of a daemon's machine; repeat it or use commas")
 	flags.StringVar(&r.Branch, "branch", defaultBranch, "deploy this `branch`, if it is not the repository's default")
 	flags.StringVar(&r.Settings, "settings", "", "also apply the environment's `file` from the repository")
+	flags.BoolVar(&r.Previews, "previews", false, "write the jobs that give each pull request a preview instead")
 	flags.StringVar((*string)(&r.Architecture), "arch", string(recipe.AMD64), "the server's `processor`: amd64 or arm64")
 	return a.environmentRecipe(c, ".", func(environment string) checkedRecipe {
 		if system == recipe.GitLab {

@@ -22,7 +22,7 @@ import (
 
 func (a *app) tokenCreateCommand() *cobra.Command {
 	var f issueFlags
-	var ship, projects []string
+	var ship, projects, previews []string
 	c := &cobra.Command{
 		Use: "create NAME", Short: "Create a service token, for a colleague, CI or Prometheus", Args: shell.Args(1, 1, "NAME"), PreRun: a.StepUp,
 		Long: "Create a token that lasts up to a year and can be revoked. It needs an admin certificate or the administration socket.\n" +
@@ -39,6 +39,9 @@ func (a *app) tokenCreateCommand() *cobra.Command {
 					return err
 				}
 				f.grant(needed)
+			}
+			for _, project := range previews {
+				f.grant([]string{string(access.EnvPreview) + ":" + project})
 			}
 			for _, project := range projects {
 				needed, err := developerPermissions(project)
@@ -62,6 +65,7 @@ func (a *app) tokenCreateCommand() *cobra.Command {
 	c.Flags().StringSliceVar(&ship, "ship", nil, "give it exactly the permissions that forgeyard ship needs for this `environment`")
 	c.Flags().StringSliceVar(&projects, "developer", nil,
 		"give it what daily work on this `project` needs: shipping, logs, variables, secrets, commands, maintenance and rollbacks")
+	c.Flags().StringSliceVar(&previews, "preview", nil, "let it ship, read and delete the previews of this `project`")
 	c.Flags().DurationVar(&f.ttl, "ttl", 90*24*time.Hour, "how long it is valid, up to 366d")
 	c.Flags().StringVar(&f.out, "out", "", "`file` to write it to (0600) instead of printing it")
 	return c

@@ -54,6 +54,15 @@ func servedWhileIdle(route access.Route) bool {
 // permitted checks that the caller has the route's permission, either unrestricted or with a scope that covers the
 // requested resource.
 func permitted(w http.ResponseWriter, r *http.Request, route access.Route, caller access.Caller) error {
+	if route.Previews != nil && caller.MaySomewhere(access.EnvPreview) && !caller.May(route.Permission) {
+		if route.Previews.Name == nil {
+			return nil
+		}
+		project, err := route.Previews.Name(w, r)
+		if err != nil || project != "" && caller.MayOn(access.EnvPreview, project) {
+			return err
+		}
+	}
 	switch p := route.Permission; {
 	case caller.May(p):
 		return nil

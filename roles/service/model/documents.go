@@ -315,6 +315,8 @@ type Environment struct {
 	Live     *Rollout         `json:"live,omitempty"`    // the last rollout that went live
 	Latest   *Rollout         `json:"latest,omitempty"`  // a rollout after Live: the one in progress, or else the newest
 	Hosts    []HostStatus     `json:"hosts"`
+	// Preview is set for the application of a preview.
+	Preview *Preview `json:"preview,omitempty"`
 	// Behind explains why the environment lags behind its channel, that is, why it is neither running nor deploying the channel's version.
 	Behind string `json:"behind,omitempty"`
 	// Failure is the latest error that keeps a rollout or the environment's tasks from making progress.

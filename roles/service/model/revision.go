@@ -171,6 +171,12 @@ type Revision struct {
 	// Offline lets the commands connect only to the environments in Uses.
 	Offline bool `json:"offline,omitempty"`
 
+	// Scrub applies to each restore. Yields makes its containers the first to lose the processor, or to be killed.
+	// SeedOf names the original of a database that previews share a seed of.
+	Scrub  *Scrub `json:"scrub,omitempty"`
+	Yields bool   `json:"yields,omitempty"`
+	SeedOf string `json:"seed_of,omitempty"`
+
 	// ImageDigest is the digest of a registry's image, to which the release is bound. It is not part of ID.
 	ImageDigest string `json:"image_digest,omitempty"`
 

@@ -28,7 +28,9 @@ const (
 
 // NewRevision combines a release, its validated service and an environment's settings into a revision.
 func NewRevision(version string, files []File, s Service, settings Settings) Revision {
-	s = s.withProcesses(settings)
+	if s = s.withProcesses(settings); settings.Preview != nil {
+		s = s.inPreview(*settings.Preview)
+	}
 	if s.Protocol == ProtocolTCP && len(s.Volumes) > 0 { // Two database servers must not open the same files.
 		s.Switch = cmp.Or(s.Switch, StopFirst)
 	}
@@ -38,6 +40,11 @@ func NewRevision(version string, files []File, s Service, settings Settings) Rev
 	r.Count, r.Limits, r.Pull = settings.Counts(s), settings.Limits, s.Image != "" && !s.hasLayout(files)
 	r.Routed, r.RedirectTo, r.Uses = settings.Listen == "" && settings.Public(), settings.RedirectTo, settings.Uses
 	r.Ignored, r.Service.Ignored, r.Offline = s.Ignored, nil, settings.IsOffline()
+	if r.Scrub = settings.ScrubOrNil(); settings.Preview != nil {
+		if r.Yields = true; settings.Preview.SharesSeed {
+			r.SeedOf = settings.CopyOf
+		}
+	}
 	if x := settings.External; x != nil {
 		r.External, r.Service.Secrets = x, x.secrets(s.Secrets)
 		r.Service.Health.Steady = new(Duration)
@@ -54,6 +61,9 @@ func (h Health) withDefaults() Health {
 // field's path.
 func (s Service) Validate(files []File, settings Settings) error {
 	if err := s.ValidateAlone(); err != nil {
+		return err
+	}
+	if err := s.checkPreview(settings); err != nil {
 		return err
 	}
 	if err := s.checkPlacement(settings); err != nil {

@@ -47,6 +47,12 @@ type Settings struct {
 	Background *bool `json:"background,omitempty"`
 	// Outbound lets a copy connect to other destinations than the environments in Uses, from the next rollout on.
 	Outbound bool `json:"outbound,omitempty"`
+	// Scrub is SQL that removes personal data from whatever is restored into a copy, before that opens. Of the other
+	// files, only the volumes in KeepVolumes stay.
+	Scrub       string       `json:"scrub,omitempty"`
+	KeepVolumes []string     `json:"keep_volumes,omitempty"`
+	Previews    *Previews    `json:"previews,omitempty"`
+	Preview     *PreviewPart `json:"preview,omitempty"`
 	// External makes the environment a database elsewhere. Once the environment has run, it cannot be removed, and only
 	// SettingsChange.Replicated can add it.
 	External *External `json:"external,omitempty"`
@@ -226,6 +232,9 @@ func (s Settings) Validate() error {
 		return err
 	}
 	if err := s.checkCopy(); err != nil {
+		return err
+	}
+	if err := s.checkPreviews(); err != nil {
 		return err
 	}
 	if err := s.checkExternal(); err != nil {

@@ -68,6 +68,10 @@ func Protections() []Protection {
 		IsSet: func(s model.Settings) bool { return s.CopyOf != "" },
 		Copy:  func(to *model.Settings, from model.Settings) { to.CopyOf = from.CopyOf },
 	}, {
+		Field: "scrub", Loss: "a restore gives it the original's data as it is",
+		IsSet: func(s model.Settings) bool { return s.Scrub != "" },
+		Copy:  func(to *model.Settings, from model.Settings) { to.Scrub = from.Scrub },
+	}, {
 		Field: "background", Loss: "its workers and scheduled tasks run, unless it has copy_of",
 		IsSet: func(s model.Settings) bool { return s.Background != nil && !*s.Background },
 		Copy:  func(to *model.Settings, from model.Settings) { to.Background = from.Background },

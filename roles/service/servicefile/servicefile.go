@@ -147,7 +147,7 @@ func loosenService(name string, v *ron.Value) error {
 			}
 		}
 		return nil
-	case "run", "before", "activate", "deactivate", "check", "command":
+	case "run", "before", "activate", "deactivate", "check", "command", "seed":
 		if text && strings.TrimSpace(v.Text) != "" {
 			v.Kind, v.Items = ron.List, []ron.Value{word("/bin/sh"), word("-ec"), *v}
 		}
@@ -171,7 +171,7 @@ func loosenService(name string, v *ron.Value) error {
 			v.Kind, v.Fields = ron.Map, []ron.Field{yamlfile.Field("/", *v)}
 		}
 		return nil
-	case "hosts", "secrets", "writable", "domains", "addresses", "origins", "single_page_except":
+	case "hosts", "secrets", "writable", "domains", "addresses", "origins", "single_page_except", "keep_volumes":
 		if text {
 			v.Kind, v.Items = ron.List, []ron.Value{*v}
 		}
@@ -194,11 +194,11 @@ func loosenService(name string, v *ron.Value) error {
 		if yamlfile.WholeNumber.MatchString(v.Text) {
 			v.Text = ":" + v.Text
 		}
-	case "canary", "absent", "count", "port", "last", "hourly", "daily", "weekly", "monthly", "yearly":
+	case "canary", "absent", "count", "port", "last", "hourly", "daily", "weekly", "monthly", "yearly", "max":
 		if yamlfile.WholeNumber.MatchString(v.Text) {
 			v.Kind, v.Text = ron.Number, strings.TrimSuffix(v.Text, ".0")
 		}
-	case "within", "steady", "timeout", "drain", "soak", "watch", "interval":
+	case "within", "steady", "timeout", "drain", "soak", "watch", "interval", "expire":
 		if v.Text != "0" && yamlfile.BareNumber.MatchString(v.Text) {
 			return v.Errorf("%s: a duration needs a unit: write %q or %q", name, v.Text+"s", v.Text+"m")
 		}

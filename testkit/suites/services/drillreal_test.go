@@ -41,6 +41,10 @@ type drillTeam struct {
 }
 
 func newDrillTeam(t testing.TB, rt *runtimes.Runtime, fsync bool, libraries ...string) *drillTeam {
+	return newDrillTeamWith(t, rt, fleet.Options{Fsync: fsync}, libraries...)
+}
+
+func newDrillTeamWith(t testing.TB, rt *runtimes.Runtime, opts fleet.Options, libraries ...string) *drillTeam {
 	m := &drillTeam{password: "first"}
 	m.bucket = miniotest.New(t, func(r *http.Response) error {
 		if !m.damaged.Load() || r.Request.Method != http.MethodGet || !strings.Contains(r.Request.URL.Path, "/data/") {
@@ -54,7 +58,9 @@ func newDrillTeam(t testing.TB, rt *runtimes.Runtime, fsync bool, libraries ...s
 		r.Body = io.NopCloser(bytes.NewReader(pack))
 		return err
 	})
-	m.team = newTeam(t, fleet.Options{Nodes: 1, Hosts: 1, Fsync: fsync, Secrets: true, KeeperFlags: []string{"--users", "--container-runtime", rt.Program()}}, "")
+	opts.Nodes, opts.Hosts, opts.Secrets = 1, 1, true
+	opts.KeeperFlags = append(opts.KeeperFlags, "--users", "--container-runtime", rt.Program())
+	m.team = newTeam(t, opts, "")
 	m.repository, m.folder = "s3:"+m.useBucket(m.bucket)+"/db", filepath.Join(m.Hosts()[0].Dir(), "environments",
 		production)
 	m.setBackup(m.repository, "")

@@ -144,6 +144,7 @@ var coverage = map[string]struct {
 	"FY-SVC-057":     {note, "", "", advice},
 	"FY-SVC-086":     {note, "", "", advice},
 	"FY-SVC-087":     {note, "", "", advice},
+	"FY-SVC-089":     {note, "", "", advice},
 	"FY-SVC-058":     {note, "", "", advice},
 	"FY-SVC-076":     {note, "", "", advice},
 	"FY-SVC-070":     {warning, "", "", advice},

@@ -59,6 +59,8 @@ type CI struct {
 	// Architecture is the servers' CPU architecture. The CI job must use the same architecture, because it
 	// builds an image for the servers and runs their forgeyard binary.
 	Architecture Architecture
+	// Previews writes the jobs for pull requests instead.
+	Previews bool
 	// Pipeline is the content of the repository's own GitLabFile, or nil.
 	Pipeline []byte
 }
@@ -74,6 +76,8 @@ func (c CI) Check() error {
 		return fmt.Errorf("--branch: %.80q is not the name of one branch", c.Branch)
 	case !plainWord.MatchString(c.Settings) && c.Settings != "":
 		return fmt.Errorf("--settings: %.80q is not a relative path of letters, digits, dots and hyphens", c.Settings)
+	case c.Previews && c.Settings != "":
+		return errors.New("--settings: a preview gets its settings from the template, so leave that out")
 	case c.Architecture != AMD64 && c.Architecture != ARM64:
 		return fmt.Errorf("--arch: %.80q is neither amd64 (x86_64) nor arm64 (aarch64)", c.Architecture)
 	}
@@ -123,28 +127,54 @@ done
 chmod +x forgeyard
 `
 
+// Download returns the shell script that fetches the CLI.
+func (c CI) Download() string {
+	other := c.otherArchitecture()
+	var writeAuthority string
+	if c.Console == "" {
+		writeAuthority = `echo "$FORGEYARD_CA_BASE64" | base64 -d >ca.crt` + "\n"
+	}
+	curlFlag := strings.Replace(c.Trust(), "--ca", "--cacert", 1)
+	return fmt.Sprintf(downloadCLI, writeAuthority, curlFlag, other, runnerSettings[c.System][other])
+}
+
+// Trust returns the flag with which the CLI trusts the fleet, after a space, or "".
+func (c CI) Trust() string {
+	if c.Console == "" {
+		return " --ca ca.crt"
+	}
+	return ""
+}
+
+// Project returns that of the environment.
+func (c CI) Project() string { return path.Dir(c.Environment) }
+
 // Script returns the shell script that the GitHub and the GitLab job run after the build.
 func (c CI) Script() string {
-	other := c.otherArchitecture()
-	var writeAuthority, curlFlag, shipFlag string
-	if c.Console == "" {
-		writeAuthority, curlFlag, shipFlag = `echo "$FORGEYARD_CA_BASE64" | base64 -d >ca.crt`+"\n", " --cacert ca.crt", " --ca ca.crt"
-	}
-	script := fmt.Sprintf(downloadCLI, writeAuthority, curlFlag, other, runnerSettings[c.System][other])
-	script += "./forgeyard ship " + c.Environment + " --image " + c.Image() + shipFlag + " --timeout 20m"
+	script := c.Download() + "./forgeyard ship " + c.Environment + " --image " + c.Image() + c.Trust() +
+		" --timeout 20m"
 	if c.Settings != "" {
 		script += " --settings " + c.Settings
 	}
 	return script
 }
 
+// gitLabPreviews is the file that a pipeline includes for its previews.
+const gitLabPreviews = ".gitlab/preview.yml"
+
 // Files implements Recipe.
 func (c CI) Files(fs.FS) ([]File, error) {
-	files, err := render(string(c.System), c)
+	template, paths := string(c.System), map[CISystem]string{GitHub: ".github/workflows/ship.yml", GitLab: GitLabFile}
+	if c.Previews {
+		template, paths = template+"-previews", map[CISystem]string{
+			GitHub: ".github/workflows/preview.yml", GitLab: gitLabPreviews,
+		}
+	}
+	files, err := render(template, c)
 	if err != nil {
 		return nil, err
 	}
-	files[0].Path = map[CISystem]string{GitHub: ".github/workflows/ship.yml", GitLab: GitLabFile}[c.System]
+	files[0].Path = paths[c.System]
 	return files, nil
 }
 
@@ -160,7 +190,15 @@ func (c CI) Next(dir string) []Step {
 		secret, variable = "the masked and protected variable", "the variable"
 	}
 	var steps []Step
-	if dir == "." && c.pipelineLacksJob() {
+	stored := "FORGEYARD_TOKEN"
+	if c.Previews {
+		token, stored = "forgeyard token create "+c.Project()+"-previews --preview "+c.Project()+" --ttl 365d",
+			"FORGEYARD_PREVIEW_TOKEN"
+		secret = strings.Replace(secret, " and protected", ", but not protected,", 1)
+	}
+	if c.Previews && c.System == GitLab {
+		steps = append(steps, Step{"Add this to " + GitLabFile, []string{"include: " + gitLabPreviews}})
+	} else if dir == "." && c.pipelineLacksJob() {
 		steps = append(steps, Step{
 			GitLabFile + " is your own, and has no job ship. Repeat this command with --dir /tmp/job, and then append the job",
 			[]string{"{ echo; cat /tmp/job/" + GitLabFile + "; } >>" + GitLabFile},
@@ -171,7 +209,7 @@ func (c CI) Next(dir string) []Step {
 			c.Architecture, map[Architecture]string{AMD64: "x86_64", ARM64: "aarch64"}[c.otherArchitecture()], c.otherArchitecture()),
 		[]string{"uname -m"},
 	})
-	createToken := "On the server, create a token, and store it as " + secret + " FORGEYARD_TOKEN"
+	createToken := "On the server, create a token, and store it as " + secret + " " + stored
 	if c.Console != "" {
 		return append(steps, Step{createToken + ". Then commit the job", []string{token}})
 	}

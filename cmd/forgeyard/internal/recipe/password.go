@@ -159,7 +159,8 @@ func (p passwordPlan) withPassword(u serverUser) (changed string, fits bool) {
 		return "", false
 	}
 	parsed.User = nil
-	return strings.Replace(parsed.String(), "://", "://"+escape(user)+":"+escape(p.pending)+"@", 1), true
+	return strings.Replace(parsed.String(), "://", "://"+model.EscapeInURL(user)+":"+model.EscapeInURL(p.pending)+"@",
+		1), true
 }
 
 func (p passwordPlan) changed() []string { return slices.Sorted(maps.Keys(p.urls)) }

@@ -160,7 +160,7 @@ func (r *refiller) compareVariables(ctx context.Context, c copyPlan) error {
 	for _, v := range wanted.Variables {
 		switch {
 		case v.Removed || slices.Contains(present, v.Name):
-		case v.Source == model.FromCommand && !v.Secret && isHarmless(v.Name, v.Value):
+		case v.Source == model.FromCommand && !v.Secret && model.IsHarmlessVariable(v.Name, v.Value):
 			r.inherited[v.Name] = v.Value
 		default:
 			r.lacking = append(r.lacking, v.Name)

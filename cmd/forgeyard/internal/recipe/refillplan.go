@@ -33,7 +33,7 @@ type Refilling struct {
 }
 
 // sitePassword is the secret that the recipe's access rule names.
-const sitePassword = "SITE_PASSWORD"
+const sitePassword = model.SitePassword
 
 type refillFacts struct {
 	Refilling

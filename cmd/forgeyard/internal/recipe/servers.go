@@ -6,13 +6,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"maps"
-	"net"
-	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
@@ -70,16 +66,8 @@ func (k serverKind) user(server model.Settings) string {
 
 // url returns the URL with which an application reaches the server under a host name.
 func (k serverKind) url(server model.Settings, host, password string) string {
-	database := "0"
-	if k == postgresKind {
-		database = cmp.Or(server.Env["POSTGRES_DB"], k.user(server))
-	}
-	address := net.JoinHostPort(host, strconv.Itoa(portOf(server.Listen)))
-	return fmt.Sprintf("%s://%s:%s@%s/%s", k.scheme, escape(k.user(server)), escape(password), address, escape(database))
+	return model.ServerURL(k.secret, server, host, password)
 }
-
-// escape makes a text safe in any part of a URL. It escapes more than net/url does, because drivers disagree about the rest.
-func escape(text string) string { return strings.ReplaceAll(url.QueryEscape(text), "+", "%20") }
 
 // readPassword returns a password without what an editor may have added, or "" if the file is missing. Drivers disagree about characters outside ASCII.
 func readPassword(file string) (string, error) {

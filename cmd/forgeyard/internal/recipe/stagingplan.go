@@ -10,7 +10,6 @@ import (
 	"net"
 	"path"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -32,9 +31,6 @@ type StagingRequest struct {
 	// Labels, if not empty, are the host labels that each staging copy uses instead of the original environment's.
 	Labels []string
 }
-
-// postgresSettings names the variables of PostgreSQL that are always copied, whatever their values are.
-var postgresSettings = []string{"POSTGRES_INITDB_ARGS", "POSTGRES_USER", "POSTGRES_DB", "PGDATA"}
 
 // environmentCopy holds the values for the settings file of a staging environment that is copied from
 // another environment. A setting is copied only if the file's template includes it.
@@ -167,24 +163,11 @@ func (p *stagingPlanner) addCopy(original EnvironmentFile, service model.Service
 	return c, err
 }
 
-var (
-	sensitiveName = regexp.MustCompile(`(?i)KEY|SECRET|TOKEN|PASS|PWD|AUTH|CRED|USER|LOGIN|ACCOUNT|HOST|SERVER|ADDR|PORT$|UR[LI]|DSN|ENDPOINT|` +
-		`DOMAIN|BUCKET|QUEUE|DATABASE|(^|_)(DB|ID|PW|PIN|SALT|S3)(_|$)`)
-	plainValue = regexp.MustCompile(`^([A-Za-z_]{0,16}|[0-9]{1,4}|[A-Z][a-z]+/[A-Za-z_]+|(C|[a-z]{2}_[A-Z]{2})\.UTF-8)$`)
-)
-
-// isHarmless reports whether a copy may have a variable of its original. The value must be a word, a small number, a
-// time zone or a locale. The name must not suggest an address or a credential.
-func isHarmless(name, value string) bool {
-	isSwitch := value == "true" || value == "false"
-	return isSwitch || plainValue.MatchString(value) && !sensitiveName.MatchString(name)
-}
-
 // copyVariables copies only harmless variables to the staging environment.
 func (c *environmentCopy) copyVariables() {
 	for _, name := range slices.Sorted(maps.Keys(c.Original.Env)) {
 		value := c.Original.Env[name]
-		if isHarmless(name, value) || c.Kind == postgresKind && slices.Contains(postgresSettings, name) {
+		if model.IsHarmlessVariable(name, value) || c.Kind == postgresKind && model.IsPostgresSetting(name) {
 			c.Env[name] = value
 		} else {
 			c.Withheld = append(c.Withheld, name)

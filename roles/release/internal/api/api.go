@@ -138,7 +138,7 @@ func Routes(cfg Config) []access.Route {
 			&access.Doc{Summary: "Fail a promotion that is stuck", Response: access.JSONOf[model.Promotion]()}),
 	}
 	for i, r := range routes {
-		routes[i].Scope = a.scopeOf(r.Method, r.Pattern)
+		routes[i].Scope, routes[i].Previews = a.scopeOf(r.Method, r.Pattern), previewScopeOf(r.Method, r.Pattern)
 	}
 	return append(routes, a.shipmentRoutes()...)
 }

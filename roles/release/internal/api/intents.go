@@ -19,6 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/release/internal/shipment"
 	"github.com/forgeyard/forgeyard/roles/release/model"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // intent is a request for a promotion.
@@ -42,6 +43,10 @@ func (a api) promote(w http.ResponseWriter, r *http.Request) (int, any, error) {
 	}
 	if err := model.CheckVersion(in.Version); err != nil {
 		return 0, nil, err
+	}
+	if service.IsPreviewVersion(in.Version) {
+		return 0, nil, service.ErrPreview.Because("the version %s is only for previews", in.Version).
+			Hinted("release its commit once more, under another version")
 	}
 	if _, err := ulid.ParseStrict(in.Overwrite); err != nil && in.Overwrite != "" {
 		return 0, nil, access.ErrBadRequest.Because("the field `overwrite` must be a promotion id: give the one in the publisher's channel pointer")

@@ -14,12 +14,14 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/internal/parallel"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/release/internal/imagefile"
 	"github.com/forgeyard/forgeyard/roles/release/model"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // recentFiles indexes the files of a project's 20 newest releases. The zero value is empty.
@@ -34,9 +36,16 @@ func (a api) recentFiles(ctx context.Context, project string) (recentFiles, erro
 		Digests []artifactmodel.Digest
 		Layers  []model.Layer
 	}
+	// A digest is enough to put a file into a release, so a preview's token learns only those of previews.
+	kinds, who := []bool{true, false}, access.CallerOf(ctx)
+	if who.MaySomewhere(access.EnvPreview) && !who.MayOn(access.ReleaseRead, access.Project(project)) {
+		kinds = kinds[:1]
+	}
 	err := a.DB.Batch(ctx, func(b *pgx.Batch) {
 		query.Structs(b, &rows, `SELECT ordinal, jsonb_path_query_array(files, '$[*].digest'), coalesce(image->'layers', '[]')
-			FROM forge.releases WHERE project = $1 AND deleted_at IS NULL ORDER BY ordinal DESC LIMIT 20`, project)
+			FROM unnest($2::bool[]) of_previews, LATERAL (SELECT * FROM forge.releases WHERE project = $1 AND deleted_at IS NULL
+				AND (version LIKE '%' || $3) = of_previews ORDER BY ordinal DESC LIMIT 20) r ORDER BY ordinal DESC`,
+			project, kinds, service.PreviewSuffix)
 	})
 	recent := recentFiles{holders: map[artifactmodel.Digest]int64{}}
 	for _, row := range rows {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/release/model"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // scopeOf returns the scope of a route, or nil if the route needs the unrestricted permission.
@@ -33,6 +34,32 @@ func (a api) scopeOf(method, pattern string) *access.Scope {
 		return access.ScopeInBody("project", func(in model.PruneRequest) string { return access.Project(in.Project) })
 	case route == "GET /v1/releases", route == "GET /v1/channels", route == "POST /v1/release-files":
 		return access.AnyScope()
+	}
+	return nil
+}
+
+// previewScopeOf lets a preview's token create and read the releases that only previews take.
+func previewScopeOf(method, pattern string) *access.Scope {
+	projectOf := func(project, version string) string {
+		if !service.IsPreviewVersion(version) {
+			return ""
+		}
+		return access.Project(project)
+	}
+	switch method + " " + pattern {
+	case "POST /v1/release-files":
+		return access.AnyScope()
+	case "POST /v1/releases":
+		return access.ScopeInBody("project", func(in model.CreateRequest) string {
+			if in.Run != "" {
+				return ""
+			}
+			return projectOf(in.Project, in.Version)
+		})
+	case "GET /v1/releases/{project}/{version}":
+		return access.ScopeIn("project", func(r *http.Request) string {
+			return projectOf(r.PathValue("project"), r.PathValue("version"))
+		})
 	}
 	return nil
 }

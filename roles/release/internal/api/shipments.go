@@ -23,9 +23,10 @@ import (
 )
 
 func (a api) shipmentRoutes() []access.Route {
+	project := access.ScopeIn("project", func(r *http.Request) string { return access.Project(r.PathValue("project")) })
 	return []access.Route{{
 		Method: http.MethodGet, Pattern: "/v1/shipments/{project}/{environment}", Permission: access.ReleaseRead, Handler: a.serve(a.planShipment),
-		Scope: access.ScopeIn("project", func(r *http.Request) string { return access.Project(r.PathValue("project")) }),
+		Scope: project, Previews: project,
 		Doc: &access.Doc{
 			Summary: "What a client needs to know before it ships to an environment", Response: access.JSONOf[model.ShipmentPlan](),
 			Parameters: []access.Parameter{
@@ -36,7 +37,7 @@ func (a api) shipmentRoutes() []access.Route {
 		},
 	}, {
 		Method: http.MethodGet, Pattern: "/v1/cli", Permission: access.ReleaseCreate, Scope: access.AnyScope(), Stream: true,
-		Handler: gzhttp.GzipHandler(access.HandlerFunc(sendProgram)),
+		Handler: gzhttp.GzipHandler(access.HandlerFunc(sendProgram)), Previews: access.AnyScope(),
 		Doc: &access.Doc{
 			Summary: "Download the program that this daemon runs, for Linux", Response: access.Content{Media: "application/octet-stream"},
 			Parameters: []access.Parameter{access.Query[string]("arch", "The output of uname -m. Another architecture than the daemon's is refused.")},
@@ -136,6 +137,9 @@ func (a api) readShipmentPlan(r *http.Request) (int, any, error) {
 	}
 	recent, err := a.recentFiles(ctx, project)
 	plan.Files, plan.Layers = slices.Collect(maps.Keys(recent.holders)), recent.layers
+	if !access.CallerOf(ctx).MayOn(access.ReleaseRead, access.Project(project)) {
+		return http.StatusOK, plan, err // A preview's token learns nothing of other environments.
+	}
 	if err == nil {
 		err = a.DB.Batch(ctx, func(b *pgx.Batch) {
 			query.Structs(b, &plan.Images, imagesSQL, environment)

@@ -31,8 +31,11 @@ var floor = []Capability{
 // Journal is the capability to store and to replay the journal of files, and to turn it off.
 const Journal Capability = "journal"
 
+// Previews is the capability to scrub restored data, to keep a seed, and to run a service at a low priority.
+const Previews Capability = "previews"
+
 // feature14 lists the capabilities that feature version 14 added.
-var feature14 = []Capability{Journal}
+var feature14 = []Capability{Journal, Previews}
 
 // Capabilities lists the features that the keeper in this binary supports.
 func Capabilities() []Capability { return slices.Concat(floor, feature14) }
@@ -50,11 +53,14 @@ func (c Capability) Feature() fsm.FeatureVersion {
 }
 
 // Needs lists what a keeper must be able to do, beyond the floor, to run a revision.
-func Needs(r model.Revision) []Capability {
+func Needs(r model.Revision) (needs []Capability) {
 	if r.Service.Backup.Continuous != nil {
-		return []Capability{Journal}
+		needs = append(needs, Journal)
 	}
-	return nil
+	if r.Scrub != nil || r.Yields {
+		needs = append(needs, Previews)
+	}
+	return needs
 }
 
 // Missing returns the capabilities that are needed but not listed in `has`.

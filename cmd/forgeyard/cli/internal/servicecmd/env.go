@@ -49,14 +49,19 @@ func withEnv(run func(c *cobra.Command, name string, rest []string) error) func(
 }
 
 func (a *app) envDeleteCommand() *cobra.Command {
-	var yes bool
+	var yes, preview bool
 	c := &cobra.Command{
-		Use: "delete ENV", Short: "Delete a stopped environment; only a copy loses its volumes",
+		Use: "delete ENV", Short: "Delete a preview, or a stopped environment; only a copy loses its data",
 		Args: shell.Args(1, 1, "ENV"),
 		RunE: withEnv(func(c *cobra.Command, name string, _ []string) error {
+			if preview {
+				return a.erasePreview(c.Context(), name, true)
+			}
 			e, err := shell.Call1(c.Context(), a.App, (*client.Client).Environment, name)
 			if err != nil {
 				return err
+			} else if e.Settings.IsPreview() {
+				return a.erasePreview(c.Context(), name, yes)
 			}
 			stay := volumesStay(e)
 			warning := strings.TrimSuffix("the hosts delete its revisions and its output; "+stay, "; ")
@@ -75,6 +80,7 @@ func (a *app) envDeleteCommand() *cobra.Command {
 		}),
 	}
 	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
+	c.Flags().BoolVar(&preview, "preview", false, "erase only a preview, without asking; it need not exist")
 	return c
 }
 
@@ -101,7 +107,11 @@ func drawEnvironments(p *shell.Painter, all []model.Environment) {
 		return
 	}
 	var rows [][]shell.Cell
+	defer drawPreviews(p, all)
 	for _, e := range all {
+		if e.Settings.Preview != nil {
+			continue
+		}
 		version, latest := "", ""
 		if e.Live != nil {
 			version = p.VersionCell(e.Name, e.Live.Version).String()
@@ -159,6 +169,11 @@ func environmentResult(e model.Environment) shell.Result {
 		p.Line("%s  %s", environmentStateCell(p, e), e.Name)
 		facts := [][2]string{{"labels", strings.Join(e.Settings.Hosts, ", ")}, {"listen", e.Settings.Listen}, {"follows", e.Settings.Follow}}
 		facts = append(facts, [2]string{"copy of", e.Settings.CopyOf})
+		if v := e.Preview; v != nil && !v.ExpiresAt.IsZero() {
+			facts = append(facts, [2]string{
+				"preview", v.Address + ", until " + shell.Stamp(v.ExpiresAt) + " if unused",
+			})
+		}
 		if !e.Settings.RunsBackground() {
 			facts = append(facts, [2]string{"background", "workers and scheduled tasks are off; background: true in its file turns them on"})
 		}

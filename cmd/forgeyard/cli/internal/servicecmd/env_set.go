@@ -128,6 +128,9 @@ func (a *app) readSettings(file string) (servicefile.EnvironmentFile, error) {
 		in = f
 	}
 	settings, err := servicefile.ReadEnvironmentFile(file, in)
+	if err == nil {
+		err = readScripts(&settings.Settings, file)
+	}
 	if err != nil {
 		return settings, shell.Usagef("nothing was changed; for the file's fields, see: forgeyard env set --help", "%s", err.Error())
 	}

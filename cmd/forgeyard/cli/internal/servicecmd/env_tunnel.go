@@ -67,8 +67,10 @@ func (t tunnel) run(ctx context.Context, port uint16) error {
 	defer clients.Wait()
 	for {
 		conn, err := listener.Accept()
-		if err != nil {
-			return errors.Join(context.Cause(ctx), err)
+		if ctx.Err() != nil { // That is how a tunnel ends.
+			return nil
+		} else if err != nil {
+			return err
 		}
 		clients.Go(func() {
 			defer conn.Close()

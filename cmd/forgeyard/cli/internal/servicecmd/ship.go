@@ -27,7 +27,7 @@ type shipFlags struct {
 
 	commit, settingsFile string
 	absent               int
-	yes                  bool
+	yes, preview, fresh  bool
 }
 
 func (a *app) shipCommand() *cobra.Command {
@@ -51,6 +51,7 @@ func (a *app) shipCommand() *cobra.Command {
 			"  forgeyard ship shop/production --image shop.tar --settings production.yaml\n" +
 			"  forgeyard ship shop/production --image REGISTRY/shop:1.4\n" +
 			"  forgeyard ship shop/production --keep-image           # a new service.yaml\n" +
+			"  forgeyard ship shop/pr-12 --preview --image shop.tar\n" +
 			"  forgeyard ship shop/production --file dist --version 1.4.0",
 		RunE: withEnv(func(c *cobra.Command, name string, rest []string) error {
 			if err := flags.check(c, rest); err != nil {
@@ -75,6 +76,13 @@ func (a *app) ship(c *cobra.Command, flags *shipFlags) error {
 		Out:       a.output(),
 		Uploads:   releasefiles.OutputOf(a.App),
 		SkipSites: a.Transport != nil,
+	}
+	if flags.preview {
+		p, err := shipper.RunPreview(c.Context(), flags.Request, flags.fresh)
+		if err != nil {
+			return err
+		}
+		return a.printPreview(p)
 	}
 	result, err := shipper.Run(c.Context(), flags.Request)
 	switch {
@@ -140,6 +148,12 @@ func (s *shipFlags) define(c *cobra.Command) {
 	f.IntVar(&s.absent, "absent", 0, absentUsage)
 	f.BoolVarP(&s.yes, "yes", "y", false, discardUsage)
 	dropVolumeFlag(c, &s.DropVolumes)
+	f.BoolVar(&s.preview, "preview", false,
+		"ship to a preview with databases of its own, and create it unless it exists")
+	f.BoolVar(&s.fresh, "fresh", false, "with --preview: erase its data first")
+	for _, other := range []string{"domain", "settings", "keep-image", "no-deploy", "absent", "drop-volume"} {
+		c.MarkFlagsMutuallyExclusive("preview", other)
+	}
 	shell.CompleteFlag(c, "from", imageOrigins())
 }
 
@@ -175,6 +189,8 @@ func (s *shipFlags) check(c *cobra.Command, rest []string) error {
 	case from.Pull && from.From == releasefiles.Registry:
 		return shell.Usagef("leave one of them out",
 			"--pull, which uploads the image, cannot be combined with --from registry")
+	case s.fresh && !s.preview:
+		return shell.Usagef("add --preview", "--fresh is only for a preview")
 	case s.absent < 0:
 		return shell.Usagef("for example --absent 1", "--absent must not be negative")
 	case given("version"):

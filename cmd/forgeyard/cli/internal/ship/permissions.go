@@ -24,6 +24,9 @@ func checkPermissions(p plan, stored release.ShipmentPlan) error {
 			missing = append(missing, Limited(permission, name))
 		}
 	}
+	if p.isPreview {
+		return nil
+	}
 	project := p.settings.Project()
 	need(access.ReleaseCreate, project)
 	switch channel := followedChannel(p.settings); {

@@ -20,6 +20,7 @@ type plan struct {
 	settings model.Settings     // the settings that the environment is to have
 	// unlabelled lists the hosts that should run the environment, but still lack the labels that it selects.
 	unlabelled []string
+	isPreview  bool
 }
 
 func (p plan) changesSettings() bool { return p.existing == nil || p.Settings != nil }

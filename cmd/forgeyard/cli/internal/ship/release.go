@@ -12,6 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	release "github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // Release is the stored release of a shipment, with what the later steps must know about its making.
@@ -86,6 +87,9 @@ func gatherAndStore(ctx context.Context, f fleet, p plan, stored release.Shipmen
 
 	r := Release{usesHealthcheck: files.UsesHealthcheck}
 	version := cmp.Or(p.Version, files.Version())
+	if p.isPreview {
+		version += model.PreviewSuffix
+	}
 	if kept := p.Sources.Keep; kept != nil && !p.NoDeploy {
 		r.keepsImageOf = kept.Release.Version
 		if err := checkStillLive(ctx, f, r.keepsImageOf, version); err != nil {
@@ -143,6 +147,10 @@ func gather(ctx context.Context, f fleet, p plan, files *releasefiles.Shipment) 
 	}
 	for _, note := range files.Notes {
 		f.Out.Progress("%s", note)
+	}
+	if p.isPreview && isTag(files.Pulled) {
+		return shell.Usagef("name the image with its digest, or add --pull",
+			"a preview cannot look up a registry's tag")
 	}
 	return pinTag(ctx, f, p, files)
 }

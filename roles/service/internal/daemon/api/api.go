@@ -126,8 +126,9 @@ func (a API) Routes() []access.Route {
 	routes = append(routes, a.maintenanceRoutes(environment)...)
 	routes = append(routes, a.variableRoutes(environment)...)
 	for i, r := range routes {
-		routes[i].Scope = a.scopeOf(r.Method, r.Pattern)
+		routes[i].Scope, routes[i].Previews = a.scopeOf(r.Method, r.Pattern), a.previewScopeOf(r.Method, r.Pattern)
 	}
+	routes = append(routes, a.previewRoutes()...)
 	routes = append(routes, a.domainRoutes()...)
 	routes = append(routes, a.imageLookupRoute(environment))
 	return routes

@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/judge"
@@ -143,6 +144,9 @@ func (a API) listEnvironments(_ http.ResponseWriter, r *http.Request) (int, mode
 			list.Environments = append(list.Environments, doc)
 		}
 	}
+	if err := a.addPreviews(r.Context(), s, list.Environments); err != nil {
+		return 0, list, err
+	}
 	for _, name := range slices.Sorted(maps.Keys(s.Unreadable)) {
 		if mine.Cover(name) {
 			settings := model.Settings{Name: name, Hosts: []string{}}
@@ -191,6 +195,12 @@ func (a API) environment(ctx context.Context, name string) (int, model.Environme
 	if doc.UsedDown, err = p.ReadLiveOutages(batch, p.Environment); err != nil {
 		return 0, doc, err
 	}
+	if p.Settings.IsPreview() {
+		preview, _, err := a.preview(ctx, name)
+		if doc.Preview, preview.Settings = &preview, nil; err != nil {
+			return 0, doc, err
+		}
+	}
 	doc.NewerSecrets, err = a.newerSecrets(ctx, p)
 	return http.StatusOK, doc, err
 }
@@ -199,24 +209,25 @@ func (a API) showEnvironment(_ http.ResponseWriter, r *http.Request) (int, model
 	return a.environment(r.Context(), nameOf(r))
 }
 
-// A rollout request may commit just after this deletion. That is harmless, because the coordinator then refuses the request.
-const deleteSQL = `
-UPDATE forge.environments e SET deleted = true, maintenance = NULL, maintenance_page = NULL, undo = NULL WHERE name = $1 AND NOT EXISTS (
-  SELECT FROM forge.rollouts r WHERE r.environment = e.name AND (r.finished_at IS NULL OR r.id = e.live AND r.action <> 'stop'))
-   AND NOT EXISTS (SELECT FROM forge.environments o WHERE ` + record.RoutesToSQL + `)
-RETURNING name`
-
 func (a API) delete(_ http.ResponseWriter, r *http.Request) (int, model.Environment, error) {
 	_, doc, err := a.environment(r.Context(), nameOf(r))
 	if err != nil {
 		return 0, doc, err
 	}
 	access.Describe(r.Context(), "environment/"+doc.Name, "")
+	if doc.Settings.IsPreview() {
+		return http.StatusOK, doc, a.erasePreview(r, doc.Name, model.PreviewDeletion{})
+	} else if part := doc.Settings.Preview; part != nil {
+		return 0, doc, errPartOfPreview(doc.Name, part.Of)
+	}
 	var owners, deleted []string
 	err = a.Store.Batch(r.Context(), func(b *pgx.Batch) {
 		b.Queue(lockRouteEndsSQL, doc.Name, []string{})
 		query.Column(b, &owners, record.RouteOwnersSQL, doc.Name)
-		query.Column(b, &deleted, deleteSQL, doc.Name)
+		query.Column(b, &deleted, record.DeleteSQL, doc.Name)
+		if doc.Settings.IsDisposable() && a.View().Feature >= fsm.Feature14 {
+			record.QueueForget(b, doc.Name, false)
+		}
 	})
 	switch {
 	case err != nil || len(deleted) > 0:

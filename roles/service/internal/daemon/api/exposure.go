@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"reflect"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
@@ -33,6 +34,10 @@ func (a API) refuseExposure(ctx context.Context, p place, revision model.Revisio
 	}
 	if p.Settings.IsOffline() && !revision.Offline && !revision.Service.IsDatabase() {
 		return model.ErrExposed.Because("the version that %s would start can still connect to other machines", p.Name).
+			Hinted("nothing was changed; add --version %s, which takes the present settings", revision.Version)
+	}
+	if !reflect.DeepEqual(p.Settings.ScrubOrNil(), revision.Scrub) {
+		return model.ErrExposed.Because("the version that %s would start does not have its present scrub", p.Name).
 			Hinted("nothing was changed; add --version %s, which takes the present settings", revision.Version)
 	}
 	change.Fill = &exposure.Fill{Data: p.Name, Source: source, Unfinished: true}

@@ -41,6 +41,9 @@ func (a API) state(ctx context.Context) (s record.Snapshot, problems judge.Summa
 	if err != nil {
 		return s, nil, false
 	}
+	s.Environments = slices.DeleteFunc(s.Environments, func(e *record.Environment) bool {
+		return e.Settings.Preview != nil && !e.Deleted // Its failures are those of a branch.
+	})
 	problems = judge.Summarize(s, counts)
 	if a.Console != "" {
 		problems = problems.WithConsole(a.consoleState(s))
@@ -59,7 +62,7 @@ func (a API) Findings(ctx context.Context) (found []health.Finding) {
 	if len(a.View().Members) >= 3 {
 		found = append(found, judge.SinglePoints(s)...)
 	}
-	found = append(found, a.leakFindings(ctx)...)
+	found = slices.Concat(found, a.leakFindings(ctx), judge.Unerased(s))
 	found = slices.Concat(found, problems.Findings(), judge.Migrations(s), judge.Unproven(s), judge.Repositories(s))
 	return append(found, a.dockerFindings(ctx)...)
 }

@@ -234,6 +234,9 @@ func (a API) checkSettings(ctx context.Context, settings, stored model.Settings,
 	if err := a.maySet(ctx, settings); err != nil {
 		return err
 	}
+	if err := a.checkPreviewSettings(ctx, settings, stored); err != nil {
+		return err
+	}
 	if err := a.checkDomains(ctx, settings); err != nil {
 		return err
 	}

@@ -75,6 +75,9 @@ func (a alarm) knows(p judge.Problem) bool {
 func alarmsOf(s record.Snapshot, counts []record.RequestCount, told map[string]string) map[string]alarm {
 	all := diskAlarms(s, told)
 	for _, j := range judge.Fleet(s, counts) {
+		if j.Environment != nil && j.Environment.Settings.Preview != nil { // Its failures are those of a branch.
+			continue
+		}
 		add := func(topic judge.Topic, problems ...judge.Problem) {
 			subject := j.AlarmKey(topic)
 			if topic != "" && topic != judge.TopicDisks && (told[subject] != "" || problems != nil) {

@@ -22,6 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/attempt"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/copies"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/plan"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -46,7 +47,9 @@ type Config struct {
 	// Before an undo leaves a phase, it is called with a phase such as "after undo stop".
 	// Before it parses the file of a followed release, it is called with the phase "reading".
 	Before func(environment string, phase model.Phase)
-	Logger *slog.Logger
+	// RequestFor returns the rollout of a preview's step on a host.
+	RequestFor func(ctx context.Context, step copies.Step, host string) (record.Request, error)
+	Logger     *slog.Logger
 
 	// ConsoleName is the console's public name in this daemon's settings, or "".
 	ConsoleName string

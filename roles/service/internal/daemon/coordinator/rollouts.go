@@ -34,6 +34,7 @@ type run struct {
 	// Each of the following fields belongs to one worker. While that worker runs, nothing else may use the field.
 	prunedAt time.Time
 	alarms   alarms
+	copyScan copyScan
 }
 
 // redialTime is a host's longest pause between two attempts to connect.
@@ -90,6 +91,7 @@ func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration
 			}
 		}
 	}
+	r.startCopyScan(ctx, g, snapshots, changes)
 	r.workers.storeFailures(ctx, g)
 	if !all { // Only some environments were read. Poll again soon, in case the loop was woken for one of the others.
 		return busyPoll, nil

@@ -50,6 +50,10 @@ SELECT f->>'name', (f->>'size')::bigint, f->>'digest', f->>'mode' = '0755' FROM 
 
 // Revision builds a revision from a release and an environment's settings.
 func (r Releases) Revision(ctx context.Context, settings model.Settings, version string) (model.Revision, error) {
+	if model.IsPreviewVersion(version) && !settings.IsPreview() {
+		return model.Revision{}, model.ErrPreview.Because("the version %.140s is only for previews", version).
+			Hinted("ship its commit to %s itself", settings.Name)
+	}
 	var files []model.File
 	project, name := settings.Project(), cmp.Or(settings.Service, model.DefaultServiceFile)
 	list := func(b *pgx.Batch) { query.Structs(b, &files, filesSQL, project, storable.Text(version, 256)) }

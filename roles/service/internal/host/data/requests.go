@@ -21,6 +21,9 @@ import (
 
 // Answer implements tasks.Backups. It is safe for concurrent use.
 func (d *Data) Answer(ctx context.Context, rev model.Revision, r model.DataRequest, c process.Command) error {
+	if c.Attached.Input == nil {
+		c.Attached.Input = new(bytes.Reader)
+	}
 	switch {
 	case r.Tunnel != nil:
 		return d.tunnel(ctx, rev, *r.Tunnel, c.Attached)

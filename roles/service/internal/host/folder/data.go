@@ -19,6 +19,15 @@ func (f Folder) InUse() string { return f.path("in-use") }
 // Disposable returns the path of a marker file that exists if the volumes were created for a disposable copy.
 func (f Folder) Disposable() string { return f.path("disposable") }
 
+// Seeds returns the folder in which the database of a preview holds on to the seed.
+func (f Folder) Seeds(name ...string) string { return f.path("seeds", filepath.Join(name...)) }
+
+// Neighbours returns a pattern for the folders of the project's environments.
+func (f Folder) Neighbours() Folder { return Folder(f.path("..", "*")) }
+
+// Scrubbed returns the file that lists the columns which a script has met. It outlasts the environment.
+func (f Folder) Scrubbed(script string) string { return f.path("..", "..", "..", "scrubbed", script) }
+
 // Swap returns the path of swap.json. That file records that a restore has replaced the volumes, but that its rollout has not gone live yet.
 func (f Folder) Swap() string { return f.path("swap.json") }
 

@@ -79,7 +79,8 @@ func addCommand(spec *container.Spec, c process.Command, image v1.ImageConfig) (
 		inside.Unkept = c.Service.UnkeptData(image.Volumes)
 	}
 	spec.Isolated = c.Isolated || c.Folder.IsScratch()
-	spec.Background, inside.Background = c.Folder.IsScratch(), c.Folder.IsScratch()
+	spec.Background = c.Folder.IsScratch() || c.Yields
+	inside.Background = spec.Background
 	spec.Interactive, spec.Terminal = c.Attached != nil, c.Attached != nil && c.Attached.Terminal != nil
 	return inside, nil
 }

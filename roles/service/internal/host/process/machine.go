@@ -87,6 +87,7 @@ type Command struct {
 	Uses    map[string]string
 	Blocked func(problem string, uses bool) // uses is false if only other destinations are blocked.
 
+	Yields bool // see model.Revision
 	// Offline lets the command connect only to its own machine or container, and to Reachable. There the address
 	// 0.0.0.0 stands for every host.
 	Offline   bool

@@ -95,7 +95,7 @@ func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *o
 		}
 		return r.Machine.Run(ctx, c)
 	}
-	if rev.Offline {
+	if c.Yields = rev.Yields; rev.Offline {
 		c.Offline, c.Reachable = true, reachable(rev, privateIP, env)
 	}
 	if c.Disposable {

@@ -64,6 +64,7 @@ type Job struct {
 	// Strict treats every database as one that has been sound.
 	Strict bool   `json:"strict,omitempty"`
 	Carry  *Carry `json:"carry,omitempty"`
+	Scrub  *Scrub `json:"scrub,omitempty"`
 }
 
 // Folders returns the folders in which the job works, relative to Root.
@@ -92,6 +93,8 @@ type Report struct {
 	// A job with a Carry sets only the following.
 	Kept     int      `json:"kept,omitempty"` // the number of new files and folders
 	Warnings []string `json:"warnings,omitempty"`
+	// Columns names those that could hold text, after a Scrub. That sets Warnings too.
+	Columns []string `json:"columns,omitempty"`
 }
 
 // Finding says what is wrong with a database.
@@ -111,6 +114,9 @@ func (j Job) Run(ctx context.Context) (r Report, err error) {
 	}
 	if err != nil {
 		return r, err
+	}
+	if j.Scrub != nil {
+		return j.scrub(ctx)
 	}
 	if j.Carry != nil {
 		return j.carry(ctx), context.Cause(ctx)

@@ -69,7 +69,7 @@ func (g *Guard) disposeOfDeleted(f Facts, a home.Activity) {
 	// The record comes first, or a new environment of that name would take the volumes for lost.
 	r := &g.host.Record
 	r.Volumes, r.Emptied = nil, false
-	if g.file.save(*r) == nil && g.erase(g.Folder.Volumes()) && g.erase(g.Folder.Data()) {
+	if g.file.save(*r) == nil && g.erase(g.Folder.Volumes()) && g.erase(g.Folder.Data()) && g.erase(g.Folder.Seeds()) {
 		g.setDisposable(false)
 	}
 }

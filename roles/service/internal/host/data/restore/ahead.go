@@ -45,7 +45,7 @@ func (r *Restores) fillAhead(
 	if _, missing := os.Lstat(r.Folder.Restoring(o.ID)); missing == nil {
 		return nil
 	}
-	return r.fetchInto(ctx, o, p, running)
+	return r.fetchForCopy(ctx, o, p, running)
 }
 
 // fillInScratch moves the download into the scratch folder, fills a server there, and moves the result back.
@@ -82,7 +82,11 @@ func (r *Restores) fillInScratch(
 	if err != nil {
 		return err
 	}
-	p.filled = true
+	if p.filled = true; rev.SeedOf != "" {
+		if err := r.saveSeed(ctx, s); err != nil {
+			p.warn("its data was not kept for the next preview: " + err.Error())
+		}
+	}
 	if err := errors.Join(os.Mkdir(download, 0o700), volumes.Move(string(s.Folder), download)); err != nil {
 		return err
 	}

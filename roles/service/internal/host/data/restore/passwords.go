@@ -95,8 +95,8 @@ func setPasswords(
 	if p.source == "" {
 		return "", nil
 	}
-	if p.source == dumps.FromSecret && s.Dump && model.IsMoment(s.ID) {
-		// This environment has dumped that moment itself, so the dump has recorded its secret, and not the original's.
+	if p.source == dumps.FromSecret && s.Dump && (model.IsMoment(s.ID) || rev.Scrub != nil) {
+		// This environment has dumped that data itself, so the dump has recorded its secret, and not the original's.
 		p.list = []byte(unknownSecret)
 	}
 	said, err := w.Ask(ctx, rev, dumps.SetPasswords(rev.Service, p.source, s), p.list, workspace.LoadLimit)

@@ -119,7 +119,7 @@ func (r *Restores) fillChosen(
 	p := &Replacement{rollout: o.ID, choice: c}
 	p.warn(strings.Join(c.failures, "\n"))
 	p.warn(c.Warning())
-	err := r.fetchInto(ctx, o, p, running)
+	err := r.fetchForCopy(ctx, o, p, running)
 	if err != nil {
 		return nil, err
 	}

@@ -65,5 +65,5 @@ func (s Server) Receive(ctx context.Context, m repository.Choice) (result Laid, 
 	if err != nil {
 		return result, fmt.Errorf("the dump cannot be unpacked: %w", err)
 	}
-	return Laid{Snapshot: line.Snapshot, Warning: line.Warning}, s.keepOnlyDump(ctx)
+	return Laid{Snapshot: line.Snapshot, Warning: line.Warning}, s.KeepOnlyDump(ctx)
 }

@@ -77,7 +77,7 @@ func (s Server) Lay(ctx context.Context, repo restic.Repository, m Moment) (resu
 	if err != nil || !result.Snapshot.Dump {
 		return result, err
 	}
-	err = s.keepOnlyDump(ctx)
+	err = s.KeepOnlyDump(ctx)
 	result.Snapshot.Bytes = volumes.Size(s.Folder.Volumes())
 	return result, err
 }
@@ -192,7 +192,8 @@ func (s Server) canUseFiles(ctx context.Context, server pglog.Server, facts repo
 		func(t pglog.Tablespace) bool { return t.HasTables })
 }
 
-func (s Server) keepOnlyDump(ctx context.Context) (err error) {
+// KeepOnlyDump deletes all other volumes.
+func (s Server) KeepOnlyDump(ctx context.Context) (err error) {
 	for _, name := range volumes.Names(s.Folder) {
 		if name != model.DumpsVolume {
 			err = errors.Join(err, s.Machine.RemoveRestored(ctx, s.Folder.Volumes(name)))
