@@ -33,7 +33,8 @@ func bodies() []any {
 		&model.CreateRequest{}, &model.ChannelRequest{}, &model.PromoteRequest{}, &model.DeleteRequest{}, &model.PruneRequest{},
 		&documents.ServiceTokenRequest{}, &documents.LoginRequest{}, &documents.LogoutRequest{}, &documents.SessionRevokeRequest{},
 		&secret.SetRequest{}, &secret.RemoveRequest{}, &secret.RevertRequest{}, &secret.TrustRequest{},
-		&service.RestoreRequest{}, &service.MoveRequest{}, &service.HomeRequest{}}
+		&service.RestoreRequest{}, &service.MoveRequest{}, &service.HomeRequest{},
+		&service.PreviewRequest{}, &service.PreviewDeletion{}}
 }
 
 // Every body either decodes to a value that survives a round trip, or is rejected as a bad request.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/transport/backoff"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 const (
@@ -342,8 +343,8 @@ func (p Plan) ReadJournal(
 		p.parts = p.parts[1:]
 	}
 	rounds, out := io.Pipe()
-	downloaded := make(chan error, 1)
-	go func() {
+	downloaded := tasks.Async(func() error {
+		defer out.Close()
 		added := 0
 		err := p.download(ctx, h.Key, func(piece part, content []byte) error {
 			_, err := out.Write(content[reached-piece.start : piece.until-piece.start])
@@ -353,9 +354,8 @@ func (p Plan) ReadJournal(
 		if errors.Is(err, ErrDamaged) {
 			err = Damage{err, p.parts[added].start, p.parts[added].until}
 		}
-		_ = out.Close() // Closing a pipe cannot fail.
-		downloaded <- err
-	}()
+		return err
+	})
 	err = play(rounds, label.From, p.stop)
 	_ = rounds.Close()
 	if failure := <-downloaded; failure != nil && !errors.Is(failure, io.ErrClosedPipe) {

@@ -11,6 +11,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // Connect opens a session in the database with an OID. On a shared server, that must be the usual one.
@@ -59,10 +61,11 @@ func Pass(ctx context.Context, config *pgconn.Config, in io.Reader, out io.Write
 	if err := greeting.Flush(); err != nil {
 		return err
 	}
-	go func() {
+	tasks.Async(func() error {
 		defer hangUp()
-		_, _ = io.Copy(session.Conn, in)
-	}()
+		_, err := io.Copy(session.Conn, in)
+		return err
+	})
 	_, _ = io.Copy(out, session.Conn) // Either side may end the session.
 	return nil
 }

@@ -151,7 +151,8 @@ func (c CI) Project() string { return path.Dir(c.Environment) }
 
 // Script returns the shell script that the GitHub and the GitLab job run after the build.
 func (c CI) Script() string {
-	script := c.Download() + "./forgeyard ship " + c.Environment + " --image " + c.Image() + c.Trust() +
+	script := c.Download()
+	script += "./forgeyard ship " + c.Environment + " --image " + c.Image() + c.Trust() +
 		" --timeout 20m"
 	if c.Settings != "" {
 		script += " --settings " + c.Settings

@@ -51,7 +51,7 @@ func withEnv(run func(c *cobra.Command, name string, rest []string) error) func(
 func (a *app) envDeleteCommand() *cobra.Command {
 	var yes, preview bool
 	c := &cobra.Command{
-		Use: "delete ENV", Short: "Delete a preview, or a stopped environment; only a copy loses its data",
+		Use: "delete ENV", Short: "Delete a preview or a stopped environment; a copy loses its data",
 		Args: shell.Args(1, 1, "ENV"),
 		RunE: withEnv(func(c *cobra.Command, name string, _ []string) error {
 			if preview {

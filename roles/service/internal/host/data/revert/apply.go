@@ -312,7 +312,7 @@ SELECT 0, format('SELECT setval(%L, n) FROM (SELECT max(%I) n FROM %s) m WHERE n
  WHERE attrelid = `
 	for _, s := range a.steps {
 		var statements []string
-		query := fmt.Sprint(sequencesSQL, s.OID, " AND attnum > 0 AND NOT attisdropped AND name IS NOT NULL")
+		query := sequencesSQL + fmt.Sprint(s.OID) + " AND attnum > 0 AND NOT attisdropped AND name IS NOT NULL"
 		if !s.wasTruncated {
 			continue
 		}

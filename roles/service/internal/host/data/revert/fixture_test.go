@@ -82,15 +82,19 @@ type mistake struct {
 
 const database = "The Shop"
 
+var triesNewest bool
+
 // onEachServer uses the installed version as a container has it, and the newest as Patroni has it.
 func onEachServer(t *testing.T, test func(*site)) {
-	sample.Long(t)
 	t.Parallel()
 	t.Run("installed", func(t *testing.T) {
 		bin, err := postgres.Find()
 		require.NoError(t, err)
 		test(newSite(t, bin, false))
 	})
+	if !triesNewest {
+		return
+	}
 	t.Run("newest", func(t *testing.T) {
 		bin, remove := postgres.CopyNewest()
 		if t.Cleanup(remove); bin.Postgres == "" {

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/internal/pglog"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // tables is the number of tables in a schema. Each refers to an earlier one, or to itself.
@@ -68,7 +69,7 @@ func (d dice) mistake(nth int) string {
 	for n := range 1 + d.IntN(4) {
 		table := fmt.Sprint("t", d.IntN(tables))
 		statement := d.of("DELETE FROM %s", "DELETE FROM %s", "UPDATE %s SET a = 'wrong'", "UPDATE %s SET b = -b",
-			"UPDATE %s SET parent = NULL, b = 0", fmt.Sprint("UPDATE %s SET id = id + ", 1000<<(4*nth+n)))
+			"UPDATE %s SET parent = NULL, b = 0", "UPDATE %s SET id = id + "+strconv.Itoa(1000<<(4*nth+n)))
 		statement = fmt.Sprintf(statement, table) + d.where()
 		if d.IntN(25) == 0 {
 			statement = "SET CONSTRAINTS ALL IMMEDIATE; TRUNCATE " + table + " CASCADE"
@@ -108,6 +109,7 @@ func (s *site) laterValues() []string {
 }
 
 func TestRevertGivesTheEarlierRowsAndKeepsEveryLaterWrite(t *testing.T) {
+	sample.Long(t)
 	first, _ := strconv.Atoi(os.Getenv("FORGEYARD_SEED"))
 	count, _ := strconv.Atoi(cmp.Or(os.Getenv("FORGEYARD_SEEDS"), "10"))
 	onEachServer(t, func(s *site) {

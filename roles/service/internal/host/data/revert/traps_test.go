@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 const (
@@ -129,6 +131,7 @@ var traps = []trap{
 }
 
 func TestTraps(t *testing.T) {
+	sample.Long(t)
 	onEachServer(t, func(s *site) {
 		for _, c := range traps {
 			parent := s.t
@@ -170,6 +173,7 @@ func (s *site) check(c trap) {
 }
 
 func TestPrintedSQLDoesWhatTheTrialDid(t *testing.T) {
+	sample.Long(t)
 	onEachServer(t, func(s *site) {
 		s.reset(family)
 		s.err("DELETE FROM t WHERE id = 1; UPDATE t SET mail = E'\\\\.'")
