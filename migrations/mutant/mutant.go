@@ -91,7 +91,7 @@ func Names() []Name {
 		TimersNeverGrow, HungVoterCounts,
 		RestoreContinuesOlderSnapshot, RecoverySkipsMigration, UndoTakesPreviousSnapshot, UndoneImageShipsAgain, VolumeDroppedByOmission,
 		SwitchIgnoresOIDs, SwitchIgnoresGeneration, DrillLoadsAsSuperuser,
-		LogConfirmedBeforeUpload, LogGapUnchecked, DumpCountsFromItsEnd, JournalScansUnguarded,
+		LogConfirmedBeforeUpload, LogGapUnchecked, DumpCountsFromItsEnd, JournalScansUnguarded, PreviewErasesOthers,
 		UndoProbesWithoutDomain, UndoRestoresUnusedData, CancelHidesLoss, UndoClosesBeforeCheck, UndoLetsWorkerRun,
 	}
 }

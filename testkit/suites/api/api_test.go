@@ -28,10 +28,13 @@ import (
 )
 
 // areas lists the functions that exercise the API's routes, in the order in which they run. Cover a new route in one of them, or add a function.
-var areas = []func(*world){askRuns, askAgents, askReleases, askBuilds, askDeployments, askEnvironments, askSecrets, askDomains, askBeyondScopes, askDiagnosis, askAdministration}
+var areas = []func(*world){askPreviews, askRuns, askAgents, askReleases, askBuilds, askDeployments, askEnvironments,
+	askSecrets, askDomains, askBeyondScopes, askDiagnosis, askAdministration}
 
 // onlyRefused lists the routes that cannot succeed in this test fleet. Only their error responses are validated.
 var onlyRefused = map[string]string{
+	"POST /v1/previews/{project}/{name}":        "it needs a template; the services' suite has the rest",
+	"POST /v1/previews/{project}/{name}/delete": "it needs a template; the services' suite has the rest",
 	"GET /v1/login":                     "a sign-in provider",
 	"POST /v1/login":                    "a sign-in provider",
 	"POST /v1/logout":                   "a sign-in provider",

@@ -31,7 +31,7 @@ func limitedTo(repository, project, environment string) []access.Permission {
 	scopes := map[string]string{"repo": repository, "build": repository, "release": project, "env": environment, "secret": "repo/" + repository}
 	limited := []access.Permission{access.RunRead}
 	for _, p := range access.Permissions() {
-		if area, _, _ := strings.Cut(string(p), "."); p.Limitable() {
+		if area, _, _ := strings.Cut(string(p), "."); p.Limitable() && p != access.EnvPreview {
 			limited = append(limited, p+access.Permission(":"+scopes[area]))
 		}
 	}
@@ -61,7 +61,8 @@ func (w *world) scoped(c *checker, next http.RoundTripper) scoped {
 	return scoped{c, next,
 		// These scopes are prefixes of the insider token's, and must not match them.
 		bearer{w.token("outsider", limitedTo("acme/sho", "ap", "shop/prod")...), next},
-		bearer{w.token("insider", append(limitedTo("acme/shop", "app/*", "shop/production"), access.ReleaseCreate+":shop/*")...), next},
+		bearer{w.token("insider", append(limitedTo("acme/shop", "app/*", "shop/production"),
+			access.ReleaseCreate+":shop/*", access.EnvPreview+":shop")...), next},
 	}
 }
 
@@ -149,4 +150,12 @@ func askBeyondScopes(w *world) {
 	assert.Equal(w.t, "sandbox", again.Pool, "removing and adding sheds no pool")
 	assert.Empty(w.t, again.Secrets, "and gains no secrets")
 	w.ok(w.api.RemoveRepository(ctx, shop))
+}
+
+func askPreviews(w *world) {
+	w.ok(w.api.Preview(w.ctx, "shop/pr-1"))
+	_, err := w.api.ShipPreview(w.ctx, "shop/pr-1", service.PreviewRequest{Version: "1" + service.PreviewSuffix})
+	assert.ErrorContains(w.t, err, "has a template")
+	_, err = w.api.DeletePreview(w.ctx, "shop/pr-1", service.PreviewDeletion{})
+	assert.ErrorContains(w.t, err, "has a template")
 }

@@ -29,6 +29,12 @@ var (
 	previewed   = pinnedImage + "\nrun: [serve]\nsecrets: [DATABASE_URL]\nvolumes: {uploads: /uploads}"
 )
 
+const previewTemplate = "name: shop/live\nhosts: " + rollouts.Label + `
+domains: [shop.example.org]
+tls: none
+uses: {db: shop/production}
+previews: {domain: '{name}.example.org', max: 2, expire: 10m}`
+
 // previewWorld has shop/live with a template, which uses the database shop/production.
 type previewWorld struct {
 	*world
@@ -44,9 +50,7 @@ func (w *world) withPreviews() previewWorld {
 	}
 	w.set(func(s *model.Settings) { s.Listen, s.Rollout.Watch = ":5432", new(model.Duration) })
 	w.try(pinnedImage+"\nrun: [serve]\nprotocol: tcp\nvolumes: {data: /data}\nsecrets: [POSTGRES_PASSWORD]", model.Live)
-	p.admin.exits(0, "", "env", "set",
-		w.fileWith("name: shop/live\nhosts: "+rollouts.Label+"\ndomains: [shop.example.org]\n"+
-			"tls: none\nuses: {db: shop/production}\npreviews: {domain: '{name}.example.org', max: 2, expire: 10m}"))
+	p.admin.exits(0, "", "env", "set", w.fileWith(previewTemplate))
 	return p
 }
 
@@ -88,6 +92,13 @@ func TestPreviewsHaveALimitAndExpire(t *testing.T) {
 		}
 		w.ci.exits(1, "was deleted after this build had begun", w.job("shop/pr-1", previewed)...)
 		require.Equal(t, 2, w.environments())
+
+		t.Log("one without a database runs on one host too")
+		w.admin.exits(0, "", "env", "set", w.fileWith(strings.Replace(previewTemplate, "uses:", "#", 1)))
+		w.ci.answered = nil
+		w.ci.exits(0, "ready", w.job("shop/pr-4", pinnedImage+"\nrun: [serve]")...)
+		require.Equal(t, 1, w.count(`SELECT count(*) FROM forge.host_reports
+			WHERE environment = 'shop/pr-4' AND report ? 'serving'`))
 
 		<-time.After(11 * time.Minute)
 		require.Zero(t, w.environments())

@@ -145,10 +145,7 @@ func (k *kitchen) survives(n int, args ...string) bool {
 func (k *kitchen) writeServer(kind, environment string, port int) []string {
 	dir, secret := strings.Replace(environment, "/", "-", 1), map[string]string{"postgres": "POSTGRES_PASSWORD", "redis": "REDISCLI_AUTH"}[kind]
 	write := []string{kind, environment, "--app", blog, "--label", "blog", "--port", fmt.Sprint(port)}
-	if kind == "postgres" {
-		write = append(write, "--backups", "none")
-	}
-	k.cooks(0, append(write, "--dir", k.path(dir))...)
+	k.cooks(0, append(write, "--backups", "none", "--dir", k.path(dir))...)
 	k.put(dir+"/service.yaml", "image: registry.test/"+kind+":1\nport: 1\nsecrets: ["+secret+"]\n"+
 		strings.Replace(dumping, "{rows: rows, dumps: dumps}", "{rows: /rows, dumps: /dumps}", 1))
 	appendTo(k.t, k.path(dir+"/environment.yaml"), "rollout: {watch: 0s}\n"+k.backup())

@@ -25,9 +25,10 @@ func askFindChanges(v *visit, q *question) error {
 func findChanges(v *visit, f form) (result, error) {
 	ctx, name := v.request.Context(), f.Get("environment")
 	done := result{Next: pagePath("environments", name) + "?tab=data"}
-	request := model.DataRequest{Changes: &model.ChangesRequest{Since: v.console.cfg.Now().Add(-24 * time.Hour)}}
+	since := v.console.cfg.Now().Add(-24 * time.Hour).Truncate(time.Hour).UTC() // A repeat must be the same request.
+	request := model.DataRequest{Changes: &model.ChangesRequest{Since: since}}
 	in := model.ExecRequest{Run: request.Command(), Timeout: model.Duration(actTimeout - 5*time.Second)}
-	command, err := v.console.api.Exec(ctx, f.key(), name, in)
+	command, err := v.console.api.Exec(ctx, f.key()+since.Format("-15"), name, in)
 	var answer []byte
 	var out model.CommandOutput
 	for err == nil && out.Ended == nil {

@@ -37,9 +37,9 @@ func (p homePlanner) update() {
 
 // startsWithoutData reports whether a new environment is about to deploy a service with neither volumes
 // nor backups. Such a service needs no home host, even if a deleted environment of the same name had one.
-// A staging copy that uses others is an exception, because it may have to run beside them.
+// A staging copy that uses others is an exception, because it may have to run beside them. So is a preview.
 func (p homePlanner) startsWithoutData() bool {
-	if p.Settings.CopyOf != "" && len(p.Settings.Uses) > 0 {
+	if p.Settings.CopyOf != "" && len(p.Settings.Uses) > 0 || p.Settings.Preview != nil {
 		return false
 	}
 	isNew := !p.Deleted && (p.Live == nil || p.Live.Ordinal <= p.Since)
