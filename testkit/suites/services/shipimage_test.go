@@ -25,10 +25,10 @@ import (
 )
 
 // jobOfRecipe returns the file that forgeyard recipe writes for a CI system.
-func jobOfRecipe(t testing.TB, system, file string) []byte {
+func jobOfRecipe(t testing.TB, system, file string, flags ...string) []byte {
 	var out strings.Builder
 	dir := t.TempDir()
-	args := []string{"recipe", system, production, "--server", "server.example.org", "--dir", dir}
+	args := append([]string{"recipe", system, production, "--server", "server.example.org", "--dir", dir}, flags...)
 	require.Zero(t, cli.Run(t.Context(), cli.IO{Out: &out, Err: &out}, cli.Deps{}, args), out.String())
 	text, err := os.ReadFile(filepath.Join(dir, file))
 	require.NoError(t, err)
@@ -44,6 +44,8 @@ func TestActionlintAcceptsTheWorkflows(t *testing.T) {
 		return string(out), err
 	}
 	out, err := lint(workflow)
+	require.NoError(t, err, out)
+	out, err = lint(string(jobOfRecipe(t, "github", ".github/workflows/preview.yml", "--previews")))
 	require.NoError(t, err, out)
 	_, err = lint(strings.Replace(workflow, "secrets.", "secret.", 1))
 	require.Error(t, err)
