@@ -158,7 +158,7 @@ func TestDatabaseGuideWorksAsWritten(t *testing.T) {
 			m.await("rows are committed after "+after, func() bool { return writer.count.Load() > before+3 })
 		}
 		deploy := func(version, more string) (int, string) {
-			edited := regexp.MustCompile(`(?m)^args:.*`).ReplaceAllString(service, more)
+			edited := regexp.MustCompile(`(?m)^args: \[[^]]*]`).ReplaceAllString(service, more)
 			m.run("release", "create", "db", version, "--file", image, "--file", m.write("service.yaml", edited))
 			return m.try("env", "deploy", database, version, "--wait")
 		}

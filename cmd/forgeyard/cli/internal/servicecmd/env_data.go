@@ -113,10 +113,6 @@ func (a *app) listSnapshots(ctx context.Context, name string) error {
 	if l.Older > 0 {
 		defer a.Note("%d older snapshots are not shown; list them with: restic -r REPOSITORY snapshots --host %s --tag forgeyard", l.Older, name)
 	}
-	if len(l.Spans) > 0 {
-		defer a.Note("any moment %s can be restored too: forgeyard env restore %s --at TIME",
-			model.LogStatus{Spans: l.Spans}.Restorable(shell.Stamp), name)
-	}
 	var names []string
 	var rows [][]shell.Cell
 	for s, isInterim := range l.All() {
@@ -131,6 +127,10 @@ func (a *app) listSnapshots(ctx context.Context, name string) error {
 		rows = append(rows, shell.Cells(s.ID, shell.Stamp(s.Time), deliverycmd.Since(s.Time), holds, s.Version, size))
 	}
 	return a.Print(shell.Result{Doc: l, Names: names, Draw: func(p *shell.Painter) {
+		if len(l.Spans) > 0 {
+			defer p.Prose("Any moment %s can be restored too: forgeyard env restore %s --at TIME",
+				model.LogStatus{Spans: l.Spans}.Restorable(shell.Stamp), name)
+		}
 		if rows == nil {
 			p.Prose("This fleet has not backed up %s yet. forgeyard env restore still finds the newest snapshot that the repository has.", name)
 			return
