@@ -96,11 +96,13 @@ programs: git tutorial
 	@.ci/ensure-conda actionlint actionlint
 
 nightlytools:
-	@.ci/ensure-program lintian lintian + rpm rpm + ruby ruby + python3 python3 + node nodejs + javac default-jdk-headless + php php-cli
+	@.ci/ensure-program lintian lintian + rpm rpm + ruby ruby + python3 python3 + node nodejs + javac default-jdk-headless + php php-cli \
+		+ /usr/lib/python3/dist-packages/dj_database_url.py python3-dj-database-url python3-django python3-psycopg2
 
 labtools:
 	@.ci/ensure-program debootstrap debootstrap + ip iproute2 + openssl openssl + pgrep procps + haproxy haproxy + mke2fs e2fsprogs \
-		+ qemu-system-x86_64 qemu-system-x86 + qemu-system-aarch64 qemu-system-arm + mmdebstrap mmdebstrap + depmod kmod
+		+ qemu-system-x86_64 qemu-system-x86 + qemu-system-aarch64 qemu-system-arm + mmdebstrap mmdebstrap + depmod kmod \
+		+ chromium chromium fonts-dejavu-core
 	@.ci/ensure-conda gitea gitea
 	@.ci/ensure-conda minio minio-server
 

@@ -193,6 +193,21 @@ func (c *Client) DeletePreview(ctx context.Context, name string, in service.Prev
 	return post[service.Preview](ctx, c, below("previews", name)+"/delete", "", in)
 }
 
+// StagingCopy returns the progress of the last refill or deletion of a staging copy.
+func (c *Client) StagingCopy(ctx context.Context, name string) (service.StagingCopy, error) {
+	return get[service.StagingCopy](ctx, c, below("environments", name)+"/copy", nil)
+}
+
+// Refill begins to give a staging copy the versions and the data of its originals.
+func (c *Client) Refill(ctx context.Context, name string, in service.RefillRequest) (service.StagingCopy, error) {
+	return post[service.StagingCopy](ctx, c, below("environments", name)+"/copy/refill", "", in)
+}
+
+// DeleteCopy begins to stop and delete the environments of a staging copy.
+func (c *Client) DeleteCopy(ctx context.Context, name string, in service.CopyDeletion) (service.StagingCopy, error) {
+	return post[service.StagingCopy](ctx, c, below("environments", name)+"/copy/delete", "", in)
+}
+
 // Exec runs a command with the live revision on one host. Read its output with CommandOutput.
 func (c *Client) Exec(ctx context.Context, key, environment string, in service.ExecRequest) (service.Command, error) {
 	return post[service.Command](ctx, c, below("environments", environment)+"/exec", key, in)

@@ -192,7 +192,8 @@ func (s *Secrets) set(w http.ResponseWriter, r *http.Request) (_ int, doc model.
 
 const scopeExistsSQL = `
 SELECT CASE $1 WHEN 'repository' THEN EXISTS (SELECT FROM forge.repositories WHERE name = $2 AND removed_at IS NULL)
-               ELSE EXISTS (SELECT FROM forge.environments WHERE name = $2 AND NOT deleted) END`
+               ELSE EXISTS (SELECT FROM forge.environments WHERE NOT deleted
+                              AND (name = $2 OR settings ? 'previews' AND split_part(name, '/', 1) || '/previews' = $2)) END`
 
 func (s *Secrets) requireScope(ctx context.Context, scope vault.Scope) error {
 	var exists bool

@@ -26,6 +26,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/service/servicefile"
+	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/transport"
 )
 
@@ -53,12 +54,22 @@ type ModuleConfig struct {
 	CheckShipment func(ctx context.Context, s model.Shipment, version string) error
 }
 
+// Previewer ships and erases previews for the caller in ctx, without checking its permissions.
+type Previewer interface {
+	ShipPreview(ctx context.Context, fence store.Fence, name string, in model.PreviewRequest) (model.Preview, error)
+	ErasePreview(ctx context.Context, fence store.Fence, name string, in model.PreviewDeletion) error
+}
+
 // Coordinated holds this package's loops that must run only on the daemon that owns the DeploymentCoordinator role.
 type Coordinated struct {
 	loops     []actors.Loop
 	reconcile func(context.Context, cluster.RoleGuard) (string, error)
 	placement func(context.Context) (diagnosis.Placement, error)
+	previews  Previewer
 }
+
+// Previews lets builds ship previews. It works on any daemon.
+func (c Coordinated) Previews() Previewer { return c.previews }
 
 // Placement reads where the services run. It works on any daemon.
 func (c Coordinated) Placement(ctx context.Context) (diagnosis.Placement, error) {
@@ -136,7 +147,7 @@ func New(host module.Host, cfg ModuleConfig) (m module.Module, coordinated Coord
 	host.Bus.Subscribe(events.Rollouts, routes.Reports.Notify)
 	routes.ACME, routes.Vault, routes.FleetLog = cfg.ACME.Directory != "", cfg.Vault, cfg.FleetLog
 	rollouts.RequestFor = routes.RequestFor
-	coordinated.placement = routes.Placement
+	coordinated.placement, coordinated.previews = routes.Placement, routes
 	services := []actors.Service{{Name: "host-links", Run: links.Run}}
 	if cfg.Console.Name != "" {
 		services = append(services, actors.Service{Name: "console-name", Run: func(ctx context.Context) error { return cfg.Console.register(ctx, host) }})

@@ -51,6 +51,7 @@ type Config struct {
 	PollOnly  bool          // disables the watching of local folders, which would stop a test's virtual time
 	Runs      *runner.API
 	Releases  guarded.ReleaseAPI
+	Previews  guarded.PreviewAPI // may be nil
 	// ReadFile parses a build file. It defaults to runfile.ReadBuild.
 	ReadFile func(name string, r io.Reader) (model.File, error)
 	// WhyWaiting returns why a run's jobs wait, or "" if none does. The result noAgent is true if no agent can take one of them
@@ -91,7 +92,7 @@ func Module(host module.Host, cfg Config) (module.Module, error) {
 	c := coordinator.New(coordinator.Config{
 		Store: host.Store, View: host.Coordination.View, Bus: host.Bus, Forges: forges, Git: mirrors,
 		Sources: artifact.Sources{Store: host.Blobs, Limits: cfg.Limits},
-		Others:  guarded.New(cfg.Runs, cfg.Releases), ReadFile: cfg.ReadFile, PublicURL: public,
+		Others:  guarded.New(cfg.Runs, cfg.Releases, cfg.Previews), ReadFile: cfg.ReadFile, PublicURL: public,
 		Retention: cfg.Retention,
 		At:        cfg.At, Logger: host.Logger, Now: host.Now,
 	})

@@ -91,7 +91,8 @@ func (a *app) recipeRefillCommand() *cobra.Command {
 	var in recipe.Refilling
 	c := &cobra.Command{
 		Use: "refill ENV", Short: "Create a staging copy, or give it production's version and data",
-		Long: "Give each copy in a folder the version that its original runs, and the original's newest backup. Its earlier data is set aside. " +
+		Long: "Give each copy in a folder the version that its original runs, and the original's newest backup. " +
+			"Its earlier data is erased. " +
 			"Only environments with copy_of are changed. The folder's refill.sh runs this command.",
 		Example: "  forgeyard recipe refill shop/staging",
 	}

@@ -210,6 +210,7 @@ func (b *moduleBuilder) addRoles(
 	m, err = source.Module(host, source.Config{
 		Options: b.out.Source, Forges: b.cfg.Source.Forges, PublicURL: publicURL(b.cfg), Retention: b.cfg.Retention.Runs,
 		Runnable: runnable(fsm.SourceCoordinator), PollOnly: b.out.Polling, Runs: runs, Releases: releases,
+		Previews: rollouts.Previews(),
 		WhyWaiting: func(ctx context.Context, run string) (string, bool, error) {
 			why, err := scheduler.Why(ctx, host.Store, b.later.Scheduler(), run)
 			reason, noAgent := why.Summary()

@@ -83,6 +83,8 @@ type Host struct {
 	stopKeeper func(planned bool)
 	hidden     string // a capability that the keeper pretends to lack
 
+	refillSteps sync.Map // has "ENVIRONMENT STEP"
+
 	mu       sync.Mutex
 	machine  *machine // the machine of the current boot
 	ran      []string
@@ -131,6 +133,13 @@ func (h *Host) HangKeeper(hung bool) { h.booted().socket.hang(hung) }
 
 // OnBefore makes each `before` command call a function when it starts, which stands for what a migration does to a database.
 func (h *Host) OnBefore(migrate func(environment, version string)) { h.migrate.Store(&migrate) }
+
+// HasRun reports whether a refill has run a step, such as "empty", in an environment since the last call. The simulated
+// servers have neither psql nor redis-cli.
+func (h *Host) HasRun(environment, step string) bool {
+	_, has := h.refillSteps.LoadAndDelete(environment + " " + step)
+	return has
+}
 
 // RunsBefore reports whether the environment's `before` command is running.
 func (h *Host) RunsBefore(environment string) bool {

@@ -17,6 +17,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/copies"
 	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/front"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/probe"
@@ -102,6 +103,10 @@ func (m *machine) Run(ctx context.Context, c hostprocess.Command) error {
 	}
 	if len(c.Argv) == 0 {
 		return errors.New("start: a simulated image has no command")
+	}
+	if step, isRefill := strings.CutPrefix(c.Argv[len(c.Argv)-1], copies.CommandPrefix); isRefill {
+		m.host.refillSteps.Store(c.Env["FORGEYARD_ENVIRONMENT"]+" "+step, true)
+		c.Argv = []string{"true"}
 	}
 	if !slices.Contains([]string{"serve", "true", "false"}, c.Argv[0]) {
 		return fmt.Errorf("start: %q: executable file not found", c.Argv[0])

@@ -24,6 +24,9 @@ type Disk struct {
 	// Contents says what uses the space, the largest first. A host measures it only while the disk is low. It is omitted in the status
 	// of an environment, and for callers who may see only some environments.
 	Contents []DiskContent `json:"contents,omitempty"`
+	// Left lists the folders, without their sizes, that have data of environments which the host no longer runs. Only
+	// its first disk has it, and it is omitted like Contents.
+	Left []DiskContent `json:"left,omitempty"`
 }
 
 // MaxDiskContents limits the length of Disk.Contents.

@@ -218,32 +218,16 @@ func InheritedVariables(original map[string]string) map[string]string {
 	return harmless
 }
 
-// PreviewState says what a preview is doing.
-type PreviewState string
-
-// These are the states. A preview whose first start has failed is erased, and keeps its Failure.
-const (
-	PreviewAbsent   PreviewState = "absent"
-	PreviewStarting PreviewState = "starting"
-	PreviewReady    PreviewState = "ready"
-	PreviewErasing  PreviewState = "erasing"
-)
-
-// Preview is the state of a preview, which need not exist.
+// Preview is the state of a preview, which need not exist. One whose first start has failed is erased, and keeps its
+// Failure.
 type Preview struct {
 	Meta
-	Name       string       `json:"name"`
-	State      PreviewState `json:"state"`
-	Serial     int64        `json:"serial,omitempty"` // counts the requests for this name
-	Address    string       `json:"address,omitempty"`
-	Commit     string       `json:"commit,omitempty"`
-	Doing      string       `json:"doing,omitempty"`
-	Rollout    string       `json:"rollout,omitempty"`     // of the application, while that is in progress
-	Failure    string       `json:"failure,omitempty"`     // of the last request
-	AwaitsHost bool         `json:"awaits_host,omitempty"` // only an absent host has yet to erase it
-	Warnings   []string     `json:"warnings,omitempty"`
-	Bytes      int64        `json:"bytes,omitempty"` // of its volumes and those of its databases
-	ExpiresAt  time.Time    `json:"expires_at,omitzero"`
+	CopyStatus
+	Address    string    `json:"address,omitempty"`
+	Commit     string    `json:"commit,omitempty"`
+	AwaitsHost bool      `json:"awaits_host,omitempty"` // only an absent host has yet to erase it
+	Bytes      int64     `json:"bytes,omitempty"`       // of its volumes and those of its databases
+	ExpiresAt  time.Time `json:"expires_at,omitzero"`
 	// Now and Settings are only in the document of a single preview. The settings are those of the template.
 	Now      time.Time `json:"now,omitzero"`
 	Settings *Settings `json:"settings,omitempty"`
@@ -256,6 +240,8 @@ type PreviewRequest struct {
 	// Pipeline is as in Shipment. It and Began keep a slow job from bringing back an old version or a deleted preview.
 	Pipeline int64     `json:"pipeline,omitempty"`
 	Began    time.Time `json:"began,omitzero"`
+	// Once makes a repetition harmless: nothing is done if the last request was for this version.
+	Once bool `json:"once,omitempty"`
 }
 
 // PreviewDeletion erases a preview, which need not exist.

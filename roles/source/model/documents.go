@@ -149,7 +149,8 @@ type Release struct {
 	Version   string `json:"version"`
 	Channel   string `json:"channel,omitempty"`
 	Promotion string `json:"promotion,omitempty"`
-	Note      string `json:"note,omitempty"` // why the release was not promoted
+	Note      string `json:"note,omitempty"`    // why the release was not promoted
+	Preview   string `json:"preview,omitempty"` // the address of the preview that it was shipped to
 }
 
 // StatusState is the state of a commit status.

@@ -105,7 +105,9 @@ type Selection struct {
 	Jobs     []runs.JobSpec
 	Left     []string // names of the jobs that are filtered out
 	Releases []ReleaseSpec
-	Filtered string // why all jobs were filtered out; "" if any job remains
+	// Previewable lists, for a pull request, the releases whose files its jobs make. Their own filters do not count.
+	Previewable []ReleaseSpec
+	Filtered    string // why all jobs were filtered out; "" if any job remains
 }
 
 // leftOut returns the jobs that the `only` filter excludes. It also excludes a `when: failure` job, such
@@ -169,6 +171,8 @@ func (f File) Select(c Change) Selection {
 		incomplete := slices.ContainsFunc(r.Files, func(file string) bool { job, _ := SplitOutput(file); return left[job] })
 		if c.Event != PullEvent && r.Only.allows(c) && !incomplete {
 			s.Releases = append(s.Releases, r)
+		} else if c.Ref.Pull() != 0 && !incomplete {
+			s.Previewable = append(s.Previewable, r)
 		}
 	}
 	return s

@@ -22,6 +22,7 @@ type Plan struct {
 	Git         bool             `json:"git,omitempty"`
 	Submodules  []string         `json:"submodules,omitempty"`
 	Releases    []ReleaseSpec    `json:"releases,omitempty"`
+	Preview     *ReleaseSpec     `json:"preview,omitempty"` // the release that the pull request's preview runs
 	Version     string           `json:"version,omitempty"` // the version of the releases; if "", it is derived from the build's ref
 }
 
@@ -83,6 +84,15 @@ func NewPlan(b Build, describe string, f File, s Selection, rights Rights, defau
 			p.Releases = append(p.Releases, r)
 		} else {
 			warnings = append(warnings, r.NoRight(b.Ref))
+		}
+	}
+	if rights.Previews != "" && b.Ref.Pull() != 0 && b.PullRequest != nil && !b.PullRequest.Fork {
+		if i := slices.IndexFunc(s.Previewable,
+			func(r ReleaseSpec) bool { return r.Project == rights.Previews }); i >= 0 {
+			p.Preview = &ReleaseSpec{Project: rights.Previews, Files: s.Previewable[i].Files}
+		} else {
+			warnings = append(warnings, fmt.Sprintf("this pull request gets no preview, because it runs no jobs that "+
+				"make the files of a release of %s", rights.Previews))
 		}
 	}
 	return p, warnings

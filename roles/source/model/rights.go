@@ -23,6 +23,8 @@ type Rights struct {
 	Secrets    []SecretRight  `json:"secrets"`
 	Submodules []string       `json:"submodules"` // the repositories on the same forge that builds may fetch as submodules
 	Releases   []ReleaseRight `json:"releases"`
+	// Previews names the project in which each pull request gets a preview, unless it is from a fork.
+	Previews string `json:"previews,omitempty"`
 	// PreferTrusted restricts the jobs that build a release to trusted agents, provided that a suitable
 	// trusted agent exists. It is false for repositories that were added before feature version 5.
 	PreferTrusted bool `json:"prefer_trusted,omitempty"`
@@ -57,6 +59,7 @@ type RightsRequest struct {
 	Secrets    *[]SecretRight  `json:"secrets,omitempty"`
 	Submodules *[]string       `json:"submodules,omitempty"`
 	Releases   *[]ReleaseRight `json:"releases,omitempty"`
+	Previews   *string         `json:"previews,omitempty"`
 
 	RequireTrusted *bool `json:"require_trusted,omitempty"`
 	// Add makes the lists extend the repository's, instead of replacing them.
@@ -185,6 +188,9 @@ func (r RightsRequest) Check() error {
 		if pool != nil && *pool != "" && !runs.ValidPool(*pool) {
 			return ErrInvalid.Because("%.80q is not a pool's name", *pool).Hinted("%s", runs.PoolNameRule)
 		}
+	}
+	if r.Previews != nil && *r.Previews != "" && !channelName.MatchString(*r.Previews) {
+		return ErrInvalid.Because("%.80q is not a project", *r.Previews).Hinted("write it in lower case, like shop")
 	}
 	secrets, releases, submodules := listOf(r.Secrets), listOf(r.Releases), listOf(r.Submodules)
 	if max(len(secrets), len(releases), len(submodules)) > maxRights {

@@ -168,6 +168,12 @@ func (s *Server) Call(as, method, path string, in Object, out any) {
 	}
 }
 
+// Forge returns the entry of source.forges that names this server "work".
+func (s *Server) Forge(poll string) string {
+	return fmt.Sprintf(`Gitea(name: "work", url: %q, token: File(%q), secret: File(%[2]q), poll: %q)`,
+		s.URL, s.TokenFile, poll)
+}
+
 // Status returns the state of a commit's newest status with the given context name, or "" if there is none.
 func (s *Server) Status(repo, commit, context string) (state string) {
 	for page, newest := 1, int64(0); ; page++ {

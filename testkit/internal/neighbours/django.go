@@ -25,6 +25,7 @@ func PackDjango() string {
 	const paths = "/usr/bin/python3 /usr/lib/python3 /usr/lib/python3.* /usr/lib/*/libpq.so.5 " +
 		"/usr/sbin/ldconfig /etc/ld.so.cache"
 	return Pack(paths, `ln -s usr/sbin .; ln -s python3 usr/bin/python; rm -r usr/lib/python3/*/django/contrib/*/locale
+[ ! -d /usr/share/zoneinfo ] || cp --parents -r /usr/share/zoneinfo . # Django 3 needs it.
 install -d -o 33 -g 33 www/uploads; mkdir -p app/shop/migrations; touch app/shop{,/migrations}/__init__.py
 cat >app/manage.py <<'END'
 `+djangoSource+`END

@@ -33,8 +33,10 @@ var areas = []func(*world){askPreviews, askRuns, askAgents, askReleases, askBuil
 
 // onlyRefused lists the routes that cannot succeed in this test fleet. Only their error responses are validated.
 var onlyRefused = map[string]string{
-	"POST /v1/previews/{project}/{name}":        "it needs a template; the services' suite has the rest",
-	"POST /v1/previews/{project}/{name}/delete": "it needs a template; the services' suite has the rest",
+	"POST /v1/previews/{project}/{name}":                 "it needs a template; the services' suite has the rest",
+	"POST /v1/previews/{project}/{name}/delete":          "it needs a template; the services' suite has the rest",
+	"POST /v1/environments/{project}/{name}/copy/refill": "it needs backups; the services' suite has the rest",
+
 	"GET /v1/login":                     "a sign-in provider",
 	"POST /v1/login":                    "a sign-in provider",
 	"POST /v1/logout":                   "a sign-in provider",

@@ -158,4 +158,10 @@ func askPreviews(w *world) {
 	assert.ErrorContains(w.t, err, "has a template")
 	_, err = w.api.DeletePreview(w.ctx, "shop/pr-1", service.PreviewDeletion{})
 	assert.ErrorContains(w.t, err, "has a template")
+	w.ok(w.api.StagingCopy(w.ctx, "shop/trial"))
+	w.ok(w.api.DeleteCopy(w.ctx, "shop/trial", service.CopyDeletion{Copies: []string{"shop/trial"}}))
+	_, err = w.api.Refill(w.ctx, "shop/trial", service.RefillRequest{
+		Copies: []service.RefilledCopy{{Name: "shop/trial"}},
+	})
+	assert.ErrorContains(w.t, err, "no environment")
 }

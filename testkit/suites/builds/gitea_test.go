@@ -48,8 +48,7 @@ func newTeamWith(t testing.TB, poll string, o fleet.Options) *team {
 	dir, err := os.MkdirTemp("", "builds") // Use a short name, because the paths of Unix sockets below it have a length limit.
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
-	forge := fmt.Sprintf(`Gitea(name: "work", url: %q, token: File(%q), secret: File(%[2]q), poll: %q)`, m.gitea.URL, m.gitea.TokenFile, poll)
-	o.Dir, o.Binary, o.Nodes, o.Forges = dir, cmp.Or(o.Binary, scenario.Binary(t)), 1, []string{forge}
+	o.Dir, o.Binary, o.Nodes, o.Forges = dir, cmp.Or(o.Binary, scenario.Binary(t)), 1, []string{m.gitea.Forge(poll)}
 	m.fleet, err = fleet.Start(t.Context(), o)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, m.fleet.Stop(context.Background())) })

@@ -6,6 +6,7 @@ package services
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"io"
 	"net/http"
@@ -37,6 +38,7 @@ type drillTeam struct {
 	damaged        atomic.Bool // whether the bucket returns its packs with a wrong byte
 	image, service string      // service lacks its backup
 	password       string
+	server         string // its address, if that is not 127.0.0.1
 	bucket         miniotest.Bucket
 }
 
@@ -79,7 +81,7 @@ func (m *drillTeam) deployWith(version, backup string) {
 }
 
 func (m *drillTeam) url(login, database string) string {
-	return "postgres://" + login + "@127.0.0.1:5432/" + database
+	return "postgres://" + login + "@" + cmp.Or(m.server, "127.0.0.1") + ":5432/" + database
 }
 
 func (m *drillTeam) sql(database, statements string) string {

@@ -8,6 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -67,6 +69,8 @@ func (w previewWorld) environments() int {
 func TestPreviewsHaveALimitAndExpire(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, plain *world) {
 		w := plain.withPreviews()
+		require.NotRegexp(t, "warning|no process",
+			plain.piping("for-tests").exits(0, "stored", "secret", "set", "MAIL_KEY", "--env", "shop/previews"))
 		w.ci.exits(1, "cannot be the name of a preview", w.job("shop/fix_login", previewed)...)
 		w.ci.exits(1, "used for something else", w.job(production, previewed)...)
 		w.ci.exits(1, "must be a container", w.job("shop/pr-1", good)...)
@@ -206,5 +210,23 @@ func TestErasureSparesAnEnvironmentThatIsNotThePreviews(t *testing.T) {
 		require.NoError(t, err)
 		w.ci.exits(0, "is deleted", "env", "delete", "shop/pr-1", "--preview")
 		require.Equal(t, model.Deploy, w.environment().Live.Action)
+	})
+}
+
+func TestDoctorNamesTheFolderThatAnEarlierCopyHasLeft(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		admin := &pipeline{w: w, admin: true}
+		w.set(func(s *model.Settings) { s.Listen, s.Rollout.Watch = "127.0.0.1:5432", new(model.Duration) })
+		w.try("run: [serve]\nprotocol: tcp\nvolumes: {data: data}", model.Live)
+		w.set(func(s *model.Settings) { s.Listen, s.CopyOf = "127.0.0.1:5432", "shop/live" })
+		admin.exits(0, "", "recipe", "remove", production)
+		folder := filepath.Join(w.Hosts[0].Dir(), "environments", production)
+		isNamed := func() bool {
+			_, out := admin.try(t.Context(), "cluster", "doctor", "-o", "json")
+			return strings.Contains(out, "sudo rm -r "+folder)
+		}
+		w.Await("doctor names the folder", isNamed)
+		require.NoError(t, os.RemoveAll(folder))
+		w.Await("doctor no longer does", func() bool { return !isNamed() })
 	})
 }

@@ -23,7 +23,7 @@ const personal = "marked-address@example.org"
 // previewTeam has the application web/production, whose page lists the customers of shop/production.
 type previewTeam struct {
 	*drillTeam
-	port uint16
+	port, securePort uint16
 }
 
 const customersPage = `image: image
@@ -40,12 +40,15 @@ run:
     exec httpd -f -p 8080 -h /tmp
 `
 
-func newPreviewTeam(t testing.TB, rt *runtimes.Runtime) previewTeam {
-	m := previewTeam{port: unusedPort(t)}
+func newPreviewTeam(t testing.TB, rt *runtimes.Runtime, forges ...string) previewTeam {
+	m := previewTeam{port: unusedPort(t), securePort: unusedPort(t)}
 	rt.Sh(t, "ip address add "+model.LocalAddress+"/32 dev lo")
 	m.drillTeam = newDrillTeamWith(t, rt, fleet.Options{
-		HTTPPort: m.port, HTTPSPort: unusedPort(t), KeeperFlags: []string{"--private-address", model.LocalAddress},
+		HTTPPort: m.port, HTTPSPort: m.securePort, Forges: forges,
+		KeeperFlags: []string{"--private-address", model.LocalAddress},
 	})
+	m.sh("sed -i 's/^listen: 127.0.0.1/listen: private/' production.yaml; forgeyard env set production.yaml")
+	m.server = model.LocalAddress
 	m.deployWith("1", "backup: postgres")
 	m.sql("postgres", "CREATE TABLE customers AS SELECT 1 id, '"+personal+"' mail")
 	m.sh("printf visitors | forgeyard secret set SITE_PASSWORD --env web/previews")
@@ -55,7 +58,8 @@ func newPreviewTeam(t testing.TB, rt *runtimes.Runtime) previewTeam {
 func (m previewTeam) setTemplate(more string) {
 	m.run("env", "set", m.write("web.yaml",
 		"name: web/production\nhosts: "+rollouts.Label+"\ndomains: [web.example.org]\n"+
-			"tls: none\nuses: {db: shop/production}\npreviews: {domain: '{name}.example.org', expire: 3d, "+more+"}"))
+			"tls: none\nrollout: {watch: 0s, backup_first: none}\n"+
+			"uses: {db: shop/production}\npreviews: {domain: '{name}.example.org', expire: 3d, "+more+"}"))
 }
 
 func (m previewTeam) shipping(name, migration string) string {

@@ -15,12 +15,14 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/roles/service/hosttest"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/sample"
@@ -30,7 +32,7 @@ const blog, blogCopy, blogDatabase, blogQueue = "blog/live", "blog/trial", "db/l
 
 // kitchen is a folder with the recipes' files of a blog, which runs on one host.
 //
-// Simulated hosts have neither psql nor redis-cli, so those commands are recorded and succeed. What they do to real
+// Simulated hosts have neither psql nor redis-cli, so those commands succeed. What they do to real
 // servers is tested in recipes_test.go.
 type kitchen struct {
 	*pipeline
@@ -38,8 +40,7 @@ type kitchen struct {
 	dir  string
 	host *hosttest.Host
 
-	recording sync.Mutex
-	programs  []string // each as "ENV PROGRAM"
+	counting sync.Mutex
 }
 
 func (w *world) newKitchen() *kitchen {
@@ -83,12 +84,9 @@ func (k *kitchen) status(environment string) (e model.Environment) {
 }
 
 func (k *kitchen) RoundTrip(r *http.Request) (*http.Response, error) {
-	if environment, isExec := strings.CutSuffix(strings.TrimPrefix(r.URL.Path, "/v1/environments/"), "/exec"); isExec {
+	if strings.HasSuffix(r.URL.Path, "/exec") {
 		var in model.ExecRequest
 		assert.NoError(k.t, json.NewDecoder(r.Body).Decode(&in))
-		k.recording.Lock()
-		k.programs = append(k.programs, environment+" "+in.Run[0])
-		k.recording.Unlock()
 		if in.Run[0] != "sh" {
 			in.Run = []string{"true"}
 		}
@@ -104,8 +102,8 @@ func (k *kitchen) cook(killAfter int, args ...string) (code int, out string) {
 	ctx, kill := context.WithCancel(k.t.Context())
 	defer kill()
 	k.answered = func(r *http.Request) error {
-		k.recording.Lock()
-		defer k.recording.Unlock()
+		k.counting.Lock()
+		defer k.counting.Unlock()
 		if r.Method == http.MethodPost && !strings.HasSuffix(r.URL.Path, "/input") {
 			if killAfter--; killAfter == 0 {
 				kill()
@@ -133,7 +131,7 @@ func (k *kitchen) survives(n int, args ...string) bool {
 	k.t.Helper()
 	code, out := k.cook(n, args...)
 	if code == 0 {
-		require.Greater(k.t, n, 3, "the command was never killed")
+		require.Greater(k.t, n, 1, "the command was never killed")
 		return false
 	}
 	require.Equal(k.t, cli.ExitInterrupted, code, out)
@@ -198,13 +196,13 @@ func TestRefillMigratesOlderDataAndEmptiesRedis(t *testing.T) {
 		k.shipBlog("2")
 		k.cooks(0, refill...)
 		k.requireCopy("2")
-		require.Subset(t, k.programs, []string{"db/trial psql", "redis/trial redis-cli"})
+		require.True(t, k.host.HasRun("db/trial", "revoke-passwords"))
+		require.True(t, k.host.HasRun("redis/trial", "empty"))
 		require.NoFileExists(t, filepath.Join(k.volume("redis/trial", "rows"), "first"))
 
-		k.programs = nil
 		out := k.cooks(0, append(refill, "--with-redis")...)
 		require.FileExists(t, filepath.Join(k.volume("redis/trial", "rows"), "first"))
-		require.NotContains(t, k.programs, "redis/trial redis-cli")
+		require.False(t, k.host.HasRun("redis/trial", "empty"))
 		require.Contains(t, out, k.status(blogDatabase).Data.Backup.Last.Summary())
 		require.LessOrEqual(t, strings.Count(out, "\n"), 8)
 
@@ -340,6 +338,79 @@ func TestRefillAndRemoveFinishAfterAnInterruptionAtAnyStep(t *testing.T) {
 			}
 		}
 		require.Equal(t, before, originals())
+	})
+}
+
+func TestEachStepOfARefillOutlastsItsCoordinatorAndItsCaller(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		k := w.newKitchen()
+		refill, _ := k.writeCopy()
+		k.shipBlog("2")
+		k.cooks(0, refill...)
+		const rolloutsSQL = `SELECT count(*) FROM forge.rollouts WHERE environment LIKE '%/trial'`
+		var phases []model.Phase
+		w.observe.Store(new(func(p model.Phase) {
+			if strings.HasPrefix(string(p), "preview ") { // Only one worker takes these.
+				phases = append(phases, p)
+			}
+		}))
+		before := w.count(rolloutsSQL)
+		k.cooks(0, refill...)
+		each := w.count(rolloutsSQL) - before
+		w.observe.Store(nil)
+		require.Greater(t, len(phases), 20)
+		for _, phase := range phases {
+			held := &trap{phase: phase, resume: make(chan struct{})}
+			w.trap.Store(held)
+			before := w.count(rolloutsSQL)
+			ctx, leave := context.WithCancel(t.Context())
+			left := make(chan struct{})
+			go func() {
+				defer close(left)
+				k.try(ctx, slices.Concat([]string{"recipe"}, refill)...)
+			}()
+			w.Await(string(phase), held.reached.Load)
+			leave()
+			<-left
+			time.AfterFunc(time.Millisecond, func() { close(held.resume) })
+			w.Nodes[0].Kill()
+			require.NoError(t, w.Nodes[0].Start(daemon.Start{}))
+			var state model.StagingCopy
+			w.Await("the refill ends", func() bool {
+				w.via.Call(http.MethodGet, "/v1/environments/"+blogCopy+"/copy", nil, &state)
+				return state.IsAtRest()
+			})
+			require.Empty(t, state.Failure, phase)
+			require.Equal(t, each, w.count(rolloutsSQL)-before, phase)
+			k.requireCopy("2")
+		}
+	})
+}
+
+func TestRefillNeedsThePermissionsForEachCopyAndItsOriginal(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		k := w.newKitchen()
+		refill, _ := k.writeCopy()
+		k.cooks(0, refill...)
+		ask := func(p *pipeline, verb, body string) string {
+			url := "http://" + w.Nodes[0].Name + "/v1/environments/" + blogCopy + "/copy/" + verb
+			answer, err := (&http.Client{Transport: p}).Post(url, "application/json", strings.NewReader(body))
+			require.NoError(t, err)
+			defer answer.Body.Close()
+			text, _ := io.ReadAll(answer.Body)
+			return string(text)
+		}
+		scoped := w.withToken("trial", "--permission", "env.read,env.exec:blog/trial,env.deploy:blog/trial",
+			"--permission", "env.manage:blog/trial,env.exec:db/trial,env.deploy:db/trial")
+		const both = `{"copies": [{"name": "db/trial"}, {"name": "blog/trial"}]}`
+		require.Contains(t, ask(scoped, "refill", both), "env.exec for "+blogDatabase)
+		require.Contains(t, ask(scoped, "delete", `{"copies": ["db/live", "blog/trial"]}`), "env.manage for db/live")
+		require.Contains(t, ask(k.pipeline, "delete", `{"copies": ["db/live", "blog/trial"]}`), "not a staging copy")
+		require.Contains(t, ask(k.pipeline, "refill", strings.Replace(both, "db/trial", blogDatabase, 1)),
+			"not a staging copy")
+		k.requireCopy("1")
 	})
 }
 

@@ -62,6 +62,7 @@ func service(version string) error {
 const patience = 2 * time.Minute
 
 type team struct {
+	patience time.Duration // replaces the constant, for benchmarks with much data
 	*fleet.Fleet
 	t         testing.TB
 	dir       string
@@ -117,7 +118,8 @@ func (m *team) invoke(stdout, stderr *bytes.Buffer, args ...string) int {
 		}
 	}
 	io := cli.IO{In: strings.NewReader(""), Out: stdout, Err: stderr, Environ: []string{"FORGEYARD_ENDPOINTS=" + strings.Join(endpoints, ",")}}
-	return cli.Run(m.t.Context(), io, cli.Deps{}, append([]string{"--timeout", patience.String()}, args...))
+	return cli.Run(m.t.Context(), io, cli.Deps{},
+		append([]string{"--timeout", cmp.Or(m.patience, patience).String()}, args...))
 }
 
 func (m *team) run(args ...string) string {
@@ -151,7 +153,7 @@ func (m *team) release(args, more string) (version string) {
 func (m *team) await(what string, ok func() bool) {
 	m.t.Helper()
 	for begun := time.Now(); !ok(); <-time.After(10 * time.Millisecond) {
-		require.Less(m.t, time.Since(begun), patience, what)
+		require.Less(m.t, time.Since(begun), cmp.Or(m.patience, patience), what)
 	}
 }
 

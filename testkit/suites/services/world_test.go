@@ -56,6 +56,7 @@ type world struct {
 	admin    *http.Client // a client of the administration socket of the daemon that was started last
 	admins   sync.Map     // such a client for each daemon, by its name
 	trap     atomic.Pointer[trap]
+	observe  atomic.Pointer[func(model.Phase)] // is called before each phase is stored
 	versions int
 	dbClock  *dbclock.Clock
 	inbox    inbox // what the receivers of notifications have been sent
@@ -110,6 +111,9 @@ func runWorld(t *testing.T, daemons int, configure func(*config.Config), test fu
 }
 
 func (w *world) before(_ string, phase model.Phase) {
+	if observe := w.observe.Load(); observe != nil {
+		(*observe)(phase)
+	}
 	if t := w.trap.Load(); t != nil && t.phase == phase && t.reached.CompareAndSwap(false, true) {
 		select {
 		case <-t.resume:

@@ -56,7 +56,7 @@ type contents struct {
 	// overtaken is true if the log is obsolete. That happens if the installation of a Raft snapshot was
 	// interrupted after storing the snapshot, but before deleting the log.
 	overtaken bool
-	State     *fsm.State // the state after replaying the log up to the recorded applied index (the high-water mark)
+	State     *fsm.State // the state after replaying the WAL up to the recorded applied index (the high-water mark)
 
 	Configuration *Membership // the newest configuration that is known to be committed, or nil
 }

@@ -1,9 +1,10 @@
-// This file reads the folder of a staging copy, and stops or removes the copies that it describes.
+// This file reads the folder of a staging copy, and asks the daemon to remove the copies that it describes.
 
 package recipe
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -70,22 +71,25 @@ func (c copyFiles) checkNames(fleet map[string]model.Environment) error {
 	return nil
 }
 
-// stopSteps stops the copies that may run, beginning with the application.
-func (f Fleet) stopSteps(files copyFiles, fleet map[string]model.Environment) (steps []operation.Step) {
-	for _, file := range slices.Backward(files) {
-		if e := fleet[file.Name]; e.Live != nil || e.Latest != nil && !e.Latest.State.Final() {
-			steps = append(steps, operation.Step{Name: "stop", Target: file.Name, Do: func(ctx context.Context) error { return f.stop(ctx, file.Name) }})
+// follow makes a request about a staging copy, and waits until the daemon has taken its steps.
+func (f Fleet) follow(
+	ctx context.Context, request func(context.Context) (model.StagingCopy, error),
+) (model.StagingCopy, error) {
+	asked, err := envops.Ask(ctx, request)
+	if err != nil {
+		return asked, err
+	}
+	read := func(ctx context.Context) (model.StagingCopy, error) { return f.API.StagingCopy(ctx, asked.Name) }
+	status, err := envops.Await(ctx, f.Progress, read, func(c model.StagingCopy) (bool, string, error) {
+		if c.Serial != asked.Serial {
+			return true, "", errors.New("a later refill or removal has taken this one's place")
 		}
+		return c.IsAtRest(), c.Doing, nil
+	})
+	for _, warning := range status.Warnings {
+		f.Say("warning: %s", warning)
 	}
-	return steps
-}
-
-func (f Fleet) stop(ctx context.Context, name string) error {
-	e, err := envops.New(f.API, f.Progress).Stop(ctx, name)
-	if err == nil && !envops.IsStopped(e) {
-		err = fmt.Errorf("%s has started it again", e.Live.RequestedBy)
-	}
-	return f.explain(ctx, name, err)
+	return status, err
 }
 
 // removal is what Remove has observed, and also its plan.
@@ -144,29 +148,29 @@ func Remove(ctx context.Context, f Fleet, dir, application string) (report Repor
 				return r, err
 			}
 			copies, _ := r.files.names()
-			if err = f.settle(ctx, copies...); err == nil {
-				r.fleet, err = f.read(ctx, copies...)
-			}
+			r.fleet, err = f.read(ctx, copies...)
 			return r, err
 		},
 		Plan: func(r removal) (removal, error) { return r, r.files.checkNames(r.fleet) },
 		Steps: func(r removal) []operation.Step {
 			report = r.report()
-			return slices.Concat(f.stopSteps(r.files, r.fleet), f.deleteSteps(r))
+			return f.deleteSteps(r)
 		},
 	}.Run(ctx)
 	return report, err
 }
 
-func (f Fleet) deleteSteps(r removal) (steps []operation.Step) {
+func (f Fleet) deleteSteps(r removal) []operation.Step {
+	application := r.files.application().Name
+	steps := []operation.Step{{Name: "delete", Target: application, Do: func(ctx context.Context) error {
+		copies, _ := r.files.names()
+		_, err := f.follow(ctx, func(ctx context.Context) (model.StagingCopy, error) {
+			return f.API.DeleteCopy(ctx, application, model.CopyDeletion{Copies: copies})
+		})
+		return f.explain(ctx, application, err)
+	}}}
+	// The daemon leaves the secrets of a copy with a backup, and those that a refill stored before it failed.
 	for _, file := range slices.Backward(r.files) {
-		if _, exists := r.fleet[file.Name]; exists {
-			steps = append(steps, operation.Step{Name: "delete", Target: file.Name, Do: func(ctx context.Context) error {
-				_, err := envops.Ask(ctx, func(ctx context.Context) (model.Environment, error) { return f.API.DeleteEnvironment(ctx, file.Name) })
-				return err
-			}})
-		}
-		// This step also runs for a copy that is gone, because an interrupted command may have left its secrets.
 		steps = append(steps, operation.Step{Name: "remove-secrets", Target: file.Name, Do: func(ctx context.Context) error {
 			names, err := f.storedSecrets(ctx, file.Name)
 			if err == nil && len(names) > 0 {

@@ -186,7 +186,7 @@ func (f Fleet) passwordSteps(p passwordPlan) []operation.Step {
 	})
 	if p.kind == postgresKind {
 		steps.Add("set-password", p.Name, func(ctx context.Context) error {
-			return f.setPostgresPassword(ctx, p.server.Settings, p.pending, "")
+			return f.setPostgresPassword(ctx, p.server.Settings, p.pending)
 		})
 	}
 	// The server's restart also ends the sessions that have used the old password.

@@ -1,10 +1,9 @@
-// This file creates a staging copy, or replaces its data and its version.
+// This file stores what the folder of a staging copy describes, and asks the daemon to refill the copy.
 
 package recipe
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"maps"
@@ -20,7 +19,7 @@ import (
 )
 
 // Refill gives each copy the version that its original runs now, and the original's newest backup. It changes only environments that have copy_of.
-// It records no progress: a repeated refill begins again, because its user wants the newest data.
+// The daemon finishes an interrupted refill. A repeated one begins again, because its user wants the newest data.
 func Refill(ctx context.Context, f Fleet, in Refilling) (Report, error) {
 	r := refiller{Fleet: f}
 	err := operation.Operation[refillFacts, refillPlan]{
@@ -47,12 +46,7 @@ type refiller struct {
 // step returns a step that acts on one copy.
 func (r *refiller) step(name operation.Name, c copyPlan, do func(context.Context, copyPlan) error) operation.Step {
 	return operation.Step{Name: name, Target: c.Name, Do: func(ctx context.Context) error {
-		err := r.explain(ctx, c.Name, do(ctx, c))
-		if fault, ok := errors.AsType[*access.Fault](err); ok && fault.Code == errStopped.Code && c.Name == r.Environment && len(r.lacking) > 0 {
-			return fault.Hinted("%s\nIf the copy needs a variable that it lacks, give it a value of its own:\n  forgeyard env var set %s %s=VALUE",
-				fault.Hint, c.Name, strings.Join(r.lacking, "=VALUE "))
-		}
-		return err
+		return r.explain(ctx, c.Name, do(ctx, c))
 	}}
 }
 
@@ -68,42 +62,8 @@ func (r *refiller) steps() (steps []operation.Step) {
 		}))
 	}
 	application := r.copies[len(r.copies)-1]
-	steps = append(steps, r.step("compare-variables", application, r.compareVariables))
-	steps = append(steps, r.stopSteps(r.files, r.fleet)...)
-	for _, c := range r.copies {
-		steps = append(steps, r.fillSteps(c)...)
-	}
-	return append(steps, r.step("report", application, r.conclude))
-}
-
-func (r *refiller) fillSteps(c copyPlan) []operation.Step {
-	steps := []operation.Step{r.step("pass-secrets", c, r.passSecrets)}
-	// A restore runs no migration, so the databases that a copy uses are migrated before its own volumes are restored.
-	usesDatabase := len(c.Uses) > 0
-	if c.snapshot == nil || usesDatabase {
-		steps = append(steps, r.step("choose-home", c, r.chooseHome), r.step("deploy", c, r.deploy))
-	}
-	if c.snapshot != nil {
-		steps = append(steps, r.step("restore", c, r.restore))
-	}
-	// The daemon follows the migrations of the used data, so it would not notice that the copy's own volumes are behind.
-	if c.snapshot != nil && usesDatabase && c.snapshot.Version != c.version() {
-		steps = append(steps, r.step("stop", c, func(ctx context.Context, c copyPlan) error { return r.stop(ctx, c.Name) }), r.step("migrate", c, r.deploy))
-	}
-	switch {
-	case c.kind == postgresKind:
-		reset := r.step("reset-passwords", c, r.resetPasswords)
-		if c.snapshot == nil { // The server's files are the copy's own, so it has none of production's passwords.
-			reset.OnFailure = operation.Warn
-		}
-		return append(steps, reset)
-	case c.kind == redisKind && c.snapshot == nil:
-		return append(steps, r.step("empty", c, func(ctx context.Context, c copyPlan) error {
-			_, err := r.CLI.Exec(ctx, c.Name, "", "redis-cli", "-e", "-s", "/data/redis.sock", "flushall")
-			return err
-		}))
-	}
-	return append(steps, r.step("catch-up", c, func(ctx context.Context, c copyPlan) error { return r.ops().CatchUp(ctx, c.Name) }))
+	return append(steps, r.step("compare-variables", application, r.compareVariables),
+		r.step("refill", application, r.refill), r.step("report", application, r.conclude))
 }
 
 // readSecret returns the value that an environment's live revision has for a secret. The image needs sh.
@@ -176,84 +136,32 @@ func (r *refiller) compareVariables(ctx context.Context, c copyPlan) error {
 	return nil
 }
 
-func (r *refiller) passSecrets(ctx context.Context, c copyPlan) error {
-	r.Progress("%s: starting version %s", c.Name, c.version())
-	request := model.VariableRequest{StoredSecrets: c.passed}
-	if c.Name == r.Environment {
-		request.Set = r.inherited
+func (r *refiller) refill(ctx context.Context, application copyPlan) error {
+	in := model.RefillRequest{WithRedis: r.WithRedis, Host: r.pointedAt}
+	for _, c := range r.copies {
+		in.Copies = append(in.Copies, model.RefilledCopy{Name: c.Name, StoredSecrets: c.passed})
 	}
-	if len(request.Names()) == 0 {
-		return nil
-	}
-	key := rand.Text()
-	_, err := envops.WhileBusy(ctx, r.Progress, envops.StartLimit, func() (model.VariableChange, error) {
-		return envops.Ask(ctx, func(ctx context.Context) (model.VariableChange, error) {
-			return r.API.ChangeVariables(ctx, key, c.Name, request)
-		})
+	in.Copies[len(in.Copies)-1].Set = r.inherited
+	status, err := r.follow(ctx, func(ctx context.Context) (model.StagingCopy, error) {
+		return r.API.Refill(ctx, application.Name, in)
 	})
+	if err != nil || status.Failure == "" {
+		return err
+	}
+	if status.Rollout == "" {
+		return errors.New(strings.TrimPrefix(status.Failure, application.Name+": "))
+	}
+	rollout, err := r.ops().AwaitRollout(ctx, status.Rollout)
+	if err != nil {
+		return err
+	}
+	err = r.explain(ctx, rollout.Environment, &envops.NotLiveError{Rollout: rollout})
+	if fault, ok := errors.AsType[*access.Fault](err); ok && rollout.Environment == application.Name &&
+		len(r.lacking) > 0 {
+		return fault.Hinted("%s\nIf the copy needs a variable that it lacks, give it a value of its own:\n"+
+			"  forgeyard env var set %s %s=VALUE", fault.Hint, application.Name, strings.Join(r.lacking, "=VALUE "))
+	}
 	return err
-}
-
-func (r *refiller) chooseHome(ctx context.Context, c copyPlan) error {
-	home, err := r.hostFor(ctx, c)
-	if err != nil || home == "" {
-		return err
-	}
-	return r.ops().SetHome(ctx, c.Name, model.HomeRequest{Host: home, OldHomeIsOff: true})
-}
-
-func (r *refiller) hostFor(ctx context.Context, c copyPlan) (string, error) {
-	names, _ := r.files.names()
-	copies, err := r.read(ctx, names...)
-	if err != nil {
-		return "", err
-	}
-	if home := r.sharedHome(copies, c.Name); home != "" {
-		return home, nil
-	}
-	return homeFor(copies[c.Name], c.original), nil
-}
-
-// deploy starts a stopped copy, which runs its migration. The copy gives up the volumes that its original has given up.
-func (r *refiller) deploy(ctx context.Context, c copyPlan) error {
-	in := model.RolloutRequest{Version: c.version()}
-	if own := r.fleet[c.Name]; hasVolumes(own) {
-		dropped := own.Data.Volumes
-		if hasVolumes(c.original) {
-			dropped = without(dropped, c.original.Data.Volumes)
-		}
-		if len(dropped) > 0 {
-			in.DropVolumes = &dropped
-		}
-	}
-	if err := r.ops().Act(ctx, c.Name, model.Deploy, in); err != nil {
-		return err
-	}
-	return r.awaitServing(ctx, c.Name)
-}
-
-func (r *refiller) restore(ctx context.Context, c copyPlan) error {
-	home, err := r.hostFor(ctx, c)
-	if err != nil {
-		return err
-	}
-	in := model.RestoreRequest{From: c.CopyOf, To: home, Version: c.version(), OldHomeIsOff: true}
-	rollout, err := r.ops().RequestRestore(ctx, c.Name, in)
-	if err != nil {
-		return err
-	}
-	if err := r.ops().AwaitLive(ctx, rollout.ID); err != nil {
-		return err
-	}
-	return r.awaitServing(ctx, c.Name)
-}
-
-// resetPasswords lets the copy accept only its own password. A snapshot can have production's, such as the one of whole volumes that a move takes.
-func (r *refiller) resetPasswords(ctx context.Context, c copyPlan) error {
-	if c.snapshot == nil {
-		return r.setPostgresPassword(ctx, c.Settings, c.password, "")
-	}
-	return r.setPostgresPassword(ctx, c.Settings, c.password, revokeOthersSQL)
 }
 
 func (r *refiller) conclude(ctx context.Context, c copyPlan) error {

@@ -10,40 +10,15 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestCopyRunsBesideTheCopyOfItsDatabaseElsewhere(t *testing.T) {
-	var database, shop copyPlan
-	database.Name, shop.Name = "db/staging", "shop/staging"
-	hosts := []model.HostStatus{{Name: "a", Present: true}, {Name: "b", Present: true}}
-	copies := map[string]model.Environment{
-		database.Name: {Data: &model.Data{Home: "b"}, Hosts: hosts[1:]},
-		shop.Name:     {Hosts: hosts},
-	}
-	require.Empty(t, refillPlan{copies: []copyPlan{database, shop}}.sharedHome(copies, shop.Name))
-
-	database.original.Settings.External = &model.External{}
-	p := refillPlan{copies: []copyPlan{database, shop}}
-	require.Equal(t, "b", p.sharedHome(copies, shop.Name))
-	copies[shop.Name] = model.Environment{Data: &model.Data{Home: "a"}, Hosts: hosts[:1]}
-	require.Equal(t, "b", p.sharedHome(copies, shop.Name), "it follows a database that has moved")
-	copies[shop.Name].Data.Volumes = []string{"uploads"}
-	require.Empty(t, p.sharedHome(copies, shop.Name), "its own files stay where they are")
-	copies[shop.Name] = model.Environment{Hosts: hosts, Settings: model.Settings{Home: new(false)}}
-	require.Empty(t, p.sharedHome(copies, shop.Name))
-}
-
-func TestFirstCopyTakesTheHostToWhichItsDomainLeads(t *testing.T) {
+func TestDomainOfACopyLeadsToOneHost(t *testing.T) {
 	hosts := []model.HostStatus{{Name: "a", Present: true}, {Name: "b", Present: true}}
 	records := map[string][]string{
 		"a": {"192.0.2.1"}, "b": {"2001:db8::2", "192.0.2.2"},
 		"one": {"192.0.2.2"}, "both": {"192.0.2.1", "192.0.2.2"}, "balancer": {"192.0.2.9"},
 	}
-	var database copyPlan
-	database.Name, database.original.Settings.External = "db/staging", &model.External{}
 	for domain, want := range map[string]string{"one": "b", "both": "", "balancer": "", "unknown": ""} {
-		p := refillPlan{copies: []copyPlan{database}}
-		p.pointedAt = hostOfDomain([]string{domain}, hosts, func(name string) []string { return records[name] })
-		copies := map[string]model.Environment{database.Name: {Hosts: hosts}}
-		require.Equal(t, want, p.sharedHome(copies, database.Name), domain)
+		resolve := func(name string) []string { return records[name] }
+		require.Equal(t, want, hostOfDomain([]string{domain}, hosts, resolve), domain)
 	}
 }
 

@@ -56,9 +56,6 @@ func (f Fleet) observeRefill(ctx context.Context, in Refilling) (facts refillFac
 		return facts, err
 	}
 	copies, originals := facts.files.names()
-	if err := f.settle(ctx, copies...); err != nil {
-		return facts, err
-	}
 	if facts.fleet, err = f.read(ctx, slices.Concat(copies, originals)...); err != nil {
 		return facts, err
 	}
@@ -231,13 +228,8 @@ func (p refillPlan) planCopy(file EnvironmentFile) (copyPlan, error) {
 		return c, errFiles.Because("nothing was changed, because %s gets secrets that %s lacks: %s", c.CopyOf, c.Name, strings.Join(missing, " ")).
 			Hinted("%s", hint)
 	}
-	if c.original.Settings.Backup != nil && (c.kind != redisKind || p.WithRedis) {
-		if c.snapshot = lastBackup(c.original); c.snapshot == nil {
-			return c, errMisfit.Because("this fleet has not backed up %s yet; nothing was changed", c.CopyOf).
-				Hinted("take a backup:\n  forgeyard env backup %s", c.CopyOf)
-		}
-	} else if c.kind == redisKind && p.WithRedis {
-		return c, errMisfit.Because("%s has no backup that --with-redis could copy; nothing was changed", c.CopyOf).Hinted("leave the flag out")
+	if c.kind != redisKind || p.WithRedis {
+		c.snapshot = lastBackup(c.original)
 	}
 	return c, nil
 }
@@ -250,9 +242,9 @@ func (p refillPlan) show(say envops.Note) {
 			say("%s: replacing its data by the snapshot %s of %s", c.Name, c.snapshot.Summary(), c.CopyOf)
 		case c.snapshot != nil:
 			say("%s: filling it from the snapshot %s of %s", c.Name, c.snapshot.Summary(), c.CopyOf)
-		case c.kind == redisKind:
+		case c.kind == redisKind && !p.WithRedis:
 			say("%s: emptying it, so that no waiting job of %s can run there", c.Name, c.CopyOf)
-		case hasVolumes(c.original):
+		case hasVolumes(c.original) && c.original.Settings.Backup == nil && c.kind != redisKind:
 			say("%s: keeping its own files, because %s has no backup", c.Name, c.CopyOf)
 		}
 	}

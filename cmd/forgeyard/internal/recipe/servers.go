@@ -84,14 +84,10 @@ func readPassword(file string) (string, error) {
 	return password, nil
 }
 
-// revokeOthersSQL removes the password of every role but the present one.
-const revokeOthersSQL = `SELECT format('ALTER ROLE %I PASSWORD NULL', rolname) FROM pg_authid WHERE rolpassword IS NOT NULL AND rolname <> current_user \gexec
-`
-
-// setPostgresPassword gives the superuser of a running server a password, and then runs further statements. The password stays out of logs and arguments.
-func (f Fleet) setPostgresPassword(ctx context.Context, server model.Settings, password, further string) error {
+// setPostgresPassword gives the superuser of a running server a password. The password stays out of logs and arguments.
+func (f Fleet) setPostgresPassword(ctx context.Context, server model.Settings, password string) error {
 	sql := "SET log_statement = none; SET log_min_error_statement = panic; SET log_min_duration_statement = -1; SET standard_conforming_strings = on;\n" +
-		"ALTER ROLE CURRENT_USER PASSWORD '" + strings.ReplaceAll(password, "'", "''") + "';\n" + further
+		"ALTER ROLE CURRENT_USER PASSWORD '" + strings.ReplaceAll(password, "'", "''") + "';\n"
 	_, err := f.CLI.Exec(ctx, server.Name, sql, "psql", "-Xq", "-v", "ON_ERROR_STOP=1", "-U", postgresKind.user(server), "-d", "template1")
 	return err
 }

@@ -254,6 +254,15 @@ func (a API) storeRights(ctx context.Context, name string, in model.RightsReques
 		if err := change.Check(); err != nil {
 			return err
 		}
+		var other string // A preview is named after the number of its pull request, which two repositories would share.
+		err = tx.QueryRow(ctx, `SELECT coalesce(min(name), '') FROM forge.repositories
+			WHERE name <> $1 AND removed_at IS NULL AND rights->>'previews' = nullif($2, '')`, name, in.Previews).Scan(&other)
+		if err != nil {
+			return err
+		} else if other != "" {
+			return model.ErrExists.Because("another repository has the previews of %s already", *in.Previews).
+				Hinted("first take them from it with --previews ''; see: forgeyard repo list")
+		}
 		_, err = tx.Exec(ctx, `UPDATE forge.repositories SET rights = rights || $2`+named, name, change)
 		return err
 	})

@@ -9,7 +9,9 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
@@ -64,6 +66,15 @@ func (a API) mayGrant(ctx context.Context, in model.RightsRequest) error {
 			return model.ErrRight.Because("granting the right to create releases also needs the permissions %s and %s for %.80s",
 				access.ReleaseCreate, access.ReleasePromote, strings.TrimSuffix(project+right.Channel, "/")).
 				Hinted("use a token that has them")
+		}
+	}
+	if in.Previews != nil && *in.Previews != "" {
+		if !who.MayOn(access.EnvPreview, access.Project(*in.Previews)) {
+			return model.ErrRight.Because("granting previews also needs the permission %s for %.80s",
+				access.EnvPreview, *in.Previews).Hinted("use a token that has it")
+		}
+		if err := cluster.RequireFeature(a.View().View, fsm.Feature14, "--previews"); err != nil {
+			return err
 		}
 	}
 	return in.Check()

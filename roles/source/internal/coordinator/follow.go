@@ -38,7 +38,7 @@ func (c *Coordinator) follow(ctx context.Context, g cluster.RoleGuard, b build) 
 	var careless []string
 	err := c.fenced(ctx, g, func(q *pgx.Batch) {
 		query.Structs(q, &jobs, `SELECT name, state, reason, allow_failure FROM forge.jobs WHERE run_id = $1 ORDER BY seq`, b.Run)
-		query.Row(q, &releases, `SELECT plan ? 'releases' FROM forge.builds WHERE id = $1`, b.ID)
+		query.Row(q, &releases, `SELECT plan ?| '{releases,preview}' FROM forge.builds WHERE id = $1`, b.ID)
 		query.Column(q, &careless, carelessAgentsSQL, b.Run, runs.FeatureCaches, runs.FeatureCacheTimes)
 	})
 	if err != nil {

@@ -193,6 +193,9 @@ func (s *comparison) advance(ctx, calls context.Context, now heads, ofKind func(
 	if gone == nil {
 		return nil
 	}
+	if err := s.erasePreviews(calls, gone); err != nil {
+		return err
+	}
 	return s.write(ctx, s.guard, func(b *pgx.Batch) {
 		b.Queue(`DELETE FROM forge.refs WHERE repository_id = $1 AND ref = ANY ($2)`, s.ID, gone)
 		b.Queue(`UPDATE forge.builds SET superseded = CASE WHEN ref NOT LIKE 'refs/pull/%' THEN 'its ref was deleted' ELSE 'its pull request was closed' END

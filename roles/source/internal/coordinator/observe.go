@@ -35,6 +35,7 @@ type observed struct {
 	Error           string
 	SchedulesCommit string
 	ForgeID         string
+	Previews        string // see model.Rights
 }
 
 // pollState is the polling loop's in-memory state for one repository. While a poll runs, only its worker may access it.
@@ -67,7 +68,8 @@ func (c *Coordinator) newObserver(pool *loop.Pool[int64]) loop.Step {
 }
 
 const observedSQL = `
-SELECT id, name, forge, hints, default_branch, polled_at IS NULL, error, schedules_commit, forge_id
+SELECT id, name, forge, hints, default_branch, polled_at IS NULL, error, schedules_commit, forge_id,
+       coalesce(rights->>'previews', '')
   FROM forge.repositories WHERE removed_at IS NULL ORDER BY hinted_at DESC NULLS LAST`
 
 func (o *observer) step(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {

@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
@@ -30,6 +31,9 @@ func (c *Coordinator) release(ctx, calls context.Context, g cluster.RoleGuard, b
 		return &ending{model.Failed, "release: " + err.Error()}
 	}
 	version := cmp.Or(plan.Version, b.Ref.Version(b.Number, b.Commit))
+	if plan.Preview != nil {
+		return c.preview(ctx, calls, g, b, *plan.Preview, version+service.PreviewSuffix, len(made) > 0)
+	}
 	for i := len(made); i < len(plan.Releases); i++ {
 		err := c.releaseOne(ctx, calls, g, b, plan.Releases[i], version, fmt.Sprintf("%s:%d", b.key(), i))
 		if errors.Is(err, errChannelBusy) {

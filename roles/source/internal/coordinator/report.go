@@ -6,6 +6,7 @@ package coordinator
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -101,7 +102,9 @@ func (c *Coordinator) deliver(ctx context.Context, g cluster.RoleGuard, r reposi
 		return `UPDATE forge.statuses SET failures = 0, error = '', checks = checks + 1, due_at = ` + nextCheckSQL, err
 	}
 	want := forge.Status{Context: s.Context, State: s.State, Description: s.Description}
-	if c.PublicURL != "" {
+	if !strings.HasPrefix(s.Link, "/") {
+		want.URL = s.Link
+	} else if c.PublicURL != "" {
 		want.URL = c.PublicURL + s.Link
 	}
 	if err := g.Check(); err != nil {

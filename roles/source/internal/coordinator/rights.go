@@ -121,7 +121,8 @@ func (c *Coordinator) awaitIdentity(ctx, calls context.Context, g cluster.RoleGu
 	if identified, _ := c.identified.Load(b.RepositoryID); identified == true || b.ForgeID == "" {
 		return nil
 	}
-	usesRight := len(plan.Releases)+len(plan.Submodules) > 0 || slices.ContainsFunc(plan.Run.Jobs, func(j runs.JobSpec) bool { return len(j.Secrets) > 0 })
+	usesRight := len(plan.Releases)+len(plan.Submodules) > 0 || plan.Preview != nil ||
+		slices.ContainsFunc(plan.Run.Jobs, func(j runs.JobSpec) bool { return len(j.Secrets) > 0 })
 	// The build may have access to secrets even though it declares none, because a job can read those
 	// stored on its agent. So check whether any agent has secrets.
 	if !usesRight && !plan.Confinement.NoSecrets {

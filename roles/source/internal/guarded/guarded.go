@@ -11,6 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
@@ -27,15 +28,22 @@ type ReleaseAPI interface {
 	EnsureChannel(ctx context.Context, project, channel string) error
 }
 
+// PreviewAPI is the interface through which builds ship and erase previews, on behalf of the caller in ctx.
+type PreviewAPI interface {
+	ShipPreview(ctx context.Context, fence store.Fence, name string, in service.PreviewRequest) (service.Preview, error)
+	ErasePreview(ctx context.Context, fence store.Fence, name string, in service.PreviewDeletion) error
+}
+
 // Subsystems gives fenced access to runs and releases. A write fails with cluster.ErrFenced if the guard's epoch is no longer current.
 type Subsystems struct {
 	runs     *runner.API
 	releases ReleaseAPI
+	previews PreviewAPI
 }
 
-// New returns a Subsystems that wraps the APIs for runs and releases.
-func New(runs *runner.API, releases ReleaseAPI) Subsystems {
-	return Subsystems{runs: runs, releases: releases}
+// New returns a Subsystems that wraps the APIs for runs, releases and previews. The last may be nil.
+func New(runs *runner.API, releases ReleaseAPI, previews PreviewAPI) Subsystems {
+	return Subsystems{runs: runs, releases: releases, previews: previews}
 }
 
 // SubmitRun calls runner.API.SubmitFenced.
@@ -66,4 +74,24 @@ func (s Subsystems) PreparePromotion(
 	ctx context.Context, g cluster.RoleGuard, project, channel, version, key string, replaces []string,
 ) (id string, queue func(*pgx.Batch), err error) {
 	return s.releases.Prepare(store.WithGuard(ctx, g), project, channel, version, key, replaces)
+}
+
+var errNoPreviews = service.ErrPreview.Because("this daemon runs no services")
+
+// ShipPreview ships a version to a preview under the role's fence.
+func (s Subsystems) ShipPreview(
+	ctx context.Context, g cluster.RoleGuard, name string, in service.PreviewRequest,
+) (service.Preview, error) {
+	if s.previews == nil {
+		return service.Preview{}, errNoPreviews
+	}
+	return s.previews.ShipPreview(ctx, store.FenceOf(g), name, in)
+}
+
+// ErasePreview begins to erase a preview under the role's fence.
+func (s Subsystems) ErasePreview(ctx context.Context, g cluster.RoleGuard, name string) error {
+	if s.previews == nil {
+		return errNoPreviews
+	}
+	return s.previews.ErasePreview(ctx, store.FenceOf(g), name, service.PreviewDeletion{})
 }

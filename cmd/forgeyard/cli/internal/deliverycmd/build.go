@@ -169,6 +169,8 @@ func buildResult(b model.Build) shell.Result {
 			text := strings.TrimSpace(r.Project + " " + r.Version)
 			if r.Promotion != "" {
 				text += fmt.Sprintf(" to the channel %s/%s, promotion %s", r.Project, r.Channel, r.Promotion)
+			} else if r.Preview != "" {
+				text += " to the preview " + r.Preview
 			}
 			facts = append(facts, [2]string{"release", strings.TrimSuffix(text+"; "+r.Note, "; ")})
 		}

@@ -18,7 +18,7 @@ const rightsHelp = "REFS is branch:PATTERN, tag:PATTERN or default-branch. A bar
 
 type rightsFlags struct {
 	labels, submodules, secrets, releases []string
-	queue, pool, forkPool                 string
+	queue, pool, forkPool, previews       string
 	requireTrusted                        bool
 }
 
@@ -29,6 +29,8 @@ func (f *rightsFlags) add(c *cobra.Command) {
 		"REFS or REFS=NAME,…: their builds may use all or these secrets; repeat it for more (at first: default-branch)")
 	flags.StringSliceVar(&f.submodules, "submodule", nil, "a repository of the same forge that may be fetched as a submodule; repeat it for more")
 	flags.StringSliceVar(&f.labels, "label", nil, "a label that is added to every job; repeat it for more")
+	flags.StringVar(&f.previews, "previews", "",
+		"the `project` in which each pull request gets a preview, except a fork's")
 	flags.StringVar(&f.queue, "queue", "", "the queue for the repository's runs")
 	flags.StringVar(&f.pool, "pool", "", "the pool of agents that runs its builds")
 	flags.StringVar(&f.forkPool, "fork-pool", "", "the pool of agents that runs the pull requests of forks; without one they are not built")
@@ -59,7 +61,7 @@ func (f *rightsFlags) request(c *cobra.Command) (r model.RightsRequest, err erro
 		Releases: ifGiven(c, "release", releases), Secrets: ifGiven(c, "secrets", secrets), Submodules: ifGiven(c, "submodule", nonEmpty(f.submodules)),
 		Labels: ifGiven(c, "label", nonEmpty(f.labels)), Queue: ifGiven(c, "queue", f.queue),
 		Pool: ifGiven(c, "pool", f.pool), ForkPool: ifGiven(c, "fork-pool", f.forkPool),
-		RequireTrusted: ifGiven(c, "require-trusted", f.requireTrusted),
+		RequireTrusted: ifGiven(c, "require-trusted", f.requireTrusted), Previews: ifGiven(c, "previews", f.previews),
 	}
 	return r, r.Check()
 }
@@ -101,6 +103,6 @@ func rightsFacts(r model.Rights) [][2]string {
 	return [][2]string{
 		{"releases", cmp.Or(strings.Join(releases, "  "), "no ref may release")}, {"secrets", cmp.Or(strings.Join(secrets, "  "), "no ref gets secrets")},
 		{"forks", forks}, {"submodules", strings.Join(r.Submodules, ", ")}, {"labels", strings.Join(r.Labels, ", ")}, {"queue", r.Queue}, {"pool", r.Pool},
-		{"built on", builtOn},
+		{"built on", builtOn}, {"previews", r.Previews},
 	}
 }

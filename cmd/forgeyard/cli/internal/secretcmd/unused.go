@@ -36,7 +36,7 @@ func notesOnUnused(settings service.Settings, secrets []model.Secret) []string {
 			unused = append(unused, x.Name)
 		}
 	}
-	if environment == "" || len(unused) == 0 {
+	if environment == "" || len(unused) == 0 || environment == service.PreviewSecrets(settings.Project()) {
 		return nil
 	}
 	notes := []string{fmt.Sprintf("no process will get %s, unless the next release's service.yaml has the name under secrets", strings.Join(unused, ", "))}

@@ -45,7 +45,7 @@ func (a *app) printPreview(p model.Preview) error {
 		a.Note("warning: %s", warning)
 	}
 	return a.Print(shell.Result{Doc: p, Names: []string{"environment/" + p.Name}, Draw: func(out *shell.Painter) {
-		if p.State != model.PreviewReady {
+		if p.State != model.CopyReady {
 			out.Line("%s is deleted, with its data", p.Name)
 			return
 		}

@@ -28,7 +28,7 @@ func (f fleet) settle(ctx context.Context) (p model.Preview, err error) {
 				f.User.ShowMigration(ctx, r)
 			}
 		}
-		return p.State == model.PreviewReady || p.State == model.PreviewAbsent || p.AwaitsHost, p.Doing, nil
+		return p.IsAtRest() || p.AwaitsHost, p.Doing, nil
 	})
 	return p, err
 }
@@ -62,7 +62,7 @@ func (s Shipper) RunPreview(ctx context.Context, request Request, fresh bool) (m
 		}
 	}
 	for {
-		if p, err = f.settle(ctx); err == nil && fresh && p.State == model.PreviewReady {
+		if p, err = f.settle(ctx); err == nil && fresh && p.State == model.CopyReady {
 			_, err = s.Erase(ctx, f.environment, model.PreviewDeletion{Returns: true})
 		}
 		if err != nil {
@@ -87,12 +87,12 @@ func (f fleet) conclude(ctx context.Context, serial int64) (model.Preview, error
 	switch reason := strings.TrimSpace(p.Failure); {
 	case err != nil:
 		return p, err
-	case reason != "" && p.State == model.PreviewReady:
+	case reason != "" && p.State == model.CopyReady:
 		return p, model.ErrPreview.Because("%s", reason).
 			Hinted("its earlier version still runs; see: forgeyard env logs %s", p.Name)
 	case reason != "":
 		return p, model.ErrPreview.Because("%s", reason).Hinted("nothing of it was kept; fix that, and ship again")
-	case p.State != model.PreviewReady && p.Serial > serial:
+	case p.State != model.CopyReady && p.Serial > serial:
 		return p, model.ErrPreview.Because("%s was deleted meanwhile", p.Name)
 	}
 	return p, nil

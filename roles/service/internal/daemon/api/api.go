@@ -125,6 +125,7 @@ func (a API) Routes() []access.Route {
 	routes = append(routes, a.undoRoutes(environment)...)
 	routes = append(routes, a.maintenanceRoutes(environment)...)
 	routes = append(routes, a.variableRoutes(environment)...)
+	routes = append(routes, a.refillRoutes(environment)...)
 	for i, r := range routes {
 		routes[i].Scope, routes[i].Previews = a.scopeOf(r.Method, r.Pattern), a.previewScopeOf(r.Method, r.Pattern)
 	}

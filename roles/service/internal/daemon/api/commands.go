@@ -65,10 +65,6 @@ func (a API) commandRoutes(environment string) []access.Route {
 	}, slices.Concat(a.transferRoutes(command), a.cancelRoutes(environment))...)
 }
 
-const requestCommandSQL = `
-INSERT INTO forge.commands (id, environment, task, request, host, requested_by, idempotency_key)
-  VALUES ($1, $2, $3, $4, $5, $6, nullif($7, '')) ON CONFLICT DO NOTHING`
-
 // requestCommand stores a request to run a command on a host. If the caller's idempotency key was used before, it
 // returns the earlier command instead. The function choose picks the host, or returns an error to reject the request.
 func (a API) requestCommand(r *http.Request, task string, in record.CommandRequest, choose func(place) (string, error)) (int, model.Command, error) {
@@ -97,7 +93,7 @@ func (a API) requestCommand(r *http.Request, task string, in record.CommandReque
 	var found []model.Command
 	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
 		if refusal == nil {
-			b.Queue(requestCommandSQL, id, p.Name, task, in, host, caller(r), key)
+			b.Queue(record.RequestCommandSQL, id, p.Name, task, in, host, caller(r), key)
 		}
 		query.Column(b, &found, `SELECT `+record.CommandJSON+` FROM forge.commands c
 			WHERE id = $1 OR (requested_by, idempotency_key) = ($2, $3)`, id, caller(r), key)

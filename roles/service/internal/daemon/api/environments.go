@@ -24,6 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/store"
 )
 
 // hostStatuses lists the hosts that the environment selects, and other hosts that still run one of its processes. Each status
@@ -216,7 +217,8 @@ func (a API) delete(_ http.ResponseWriter, r *http.Request) (int, model.Environm
 	}
 	access.Describe(r.Context(), "environment/"+doc.Name, "")
 	if doc.Settings.IsPreview() {
-		return http.StatusOK, doc, a.erasePreview(r, doc.Name, model.PreviewDeletion{})
+		err := a.ErasePreview(r.Context(), store.FenceIn(r.Context()), doc.Name, model.PreviewDeletion{})
+		return http.StatusOK, doc, err
 	} else if part := doc.Settings.Preview; part != nil {
 		return 0, doc, errPartOfPreview(doc.Name, part.Of)
 	}

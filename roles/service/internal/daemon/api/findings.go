@@ -62,7 +62,7 @@ func (a API) Findings(ctx context.Context) (found []health.Finding) {
 	if len(a.View().Members) >= 3 {
 		found = append(found, judge.SinglePoints(s)...)
 	}
-	found = slices.Concat(found, a.leakFindings(ctx), judge.Unerased(s))
+	found = slices.Concat(found, a.leakFindings(ctx), judge.Unerased(s), a.leftByCopies(ctx, s))
 	found = slices.Concat(found, problems.Findings(), judge.Migrations(s), judge.Unproven(s), judge.Repositories(s))
 	return append(found, a.dockerFindings(ctx)...)
 }
@@ -165,4 +165,13 @@ func collectDisks(s record.Snapshot, out chan<- prometheus.Metric) {
 			out <- prometheus.MustNewConstMetric(diskSizeMetric, prometheus.GaugeValue, float64(d.Size), h.Name, d.Path)
 		}
 	}
+}
+
+func (a API) leftByCopies(ctx context.Context, s record.Snapshot) []health.Finding {
+	const deletedSQL = `SELECT name FROM forge.environments WHERE deleted AND settings ? 'copy_of'`
+	var deleted []string
+	if err := a.Store.Batch(ctx, func(b *pgx.Batch) { query.Column(b, &deleted, deletedSQL) }); err != nil {
+		a.Logger.Warn("cannot read which copies were deleted", "err", err)
+	}
+	return judge.LeftByCopies(s, deleted)
 }

@@ -128,7 +128,7 @@ func (a API) remove(_ http.ResponseWriter, r *http.Request) (int, model.Host, er
 func withoutContents(disks []model.Disk) []model.Disk {
 	disks = slices.Clone(disks)
 	for i := range disks {
-		disks[i].Contents = nil
+		disks[i].Contents, disks[i].Left = nil, nil
 	}
 	return disks
 }

@@ -3,7 +3,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -46,16 +45,29 @@ func (a API) shipPreview(w http.ResponseWriter, r *http.Request) (int, model.Pre
 		return 0, model.Preview{}, err
 	}
 	access.Describe(r.Context(), "environment/"+store.Text(nameOf(r), 130), store.Text(in.Version, 130))
-	err := a.changePreview(r, nameOf(r), func(ctx context.Context, f previewFacts) (*previewChange, error) {
+	doc, err := a.ShipPreview(r.Context(), store.FenceIn(r.Context()), nameOf(r), in)
+	return http.StatusOK, doc, err
+}
+
+// ShipPreview stores the request of the caller in ctx, who must have the right to it. It returns the preview's state.
+// If `in.Once` is set and the last request had the same version, it stores nothing.
+func (a API) ShipPreview(
+	ctx context.Context, fence store.Fence, name string, in model.PreviewRequest,
+) (model.Preview, error) {
+	err := a.changePreview(ctx, fence, name, func(ctx context.Context, f previewFacts) (*previewChange, error) {
+		if in.Once && slices.ContainsFunc(f.Wanted.Steps, func(s copies.Step) bool { return s.Version == in.Version }) {
+			return nil, nil
+		}
 		if err := f.checkShipment(in); err != nil {
 			return nil, err
 		}
 		return a.planPreview(ctx, f, in)
 	})
 	if err != nil {
-		return 0, model.Preview{}, err
+		return model.Preview{}, err
 	}
-	return a.showPreview(w, r)
+	doc, _, err := a.preview(ctx, name)
+	return doc, err
 }
 
 func (a API) deletePreview(w http.ResponseWriter, r *http.Request) (int, model.Preview, error) {
@@ -64,14 +76,15 @@ func (a API) deletePreview(w http.ResponseWriter, r *http.Request) (int, model.P
 		return 0, model.Preview{}, err
 	}
 	access.Describe(r.Context(), "environment/"+store.Text(nameOf(r), 130), "")
-	if err := a.erasePreview(r, nameOf(r), in); err != nil {
+	if err := a.ErasePreview(r.Context(), store.FenceIn(r.Context()), nameOf(r), in); err != nil {
 		return 0, model.Preview{}, err
 	}
 	return a.showPreview(w, r)
 }
 
-func (a API) erasePreview(r *http.Request, name string, in model.PreviewDeletion) error {
-	return a.changePreview(r, name, func(_ context.Context, f previewFacts) (*previewChange, error) {
+// ErasePreview is like ShipPreview for an erasure.
+func (a API) ErasePreview(ctx context.Context, fence store.Fence, name string, in model.PreviewDeletion) error {
+	return a.changePreview(ctx, fence, name, func(_ context.Context, f previewFacts) (*previewChange, error) {
 		if e := copies.Find(f.Snapshot, name); e != nil && !e.Settings.IsPreview() {
 			return nil, model.ErrPreview.Because("%s is not a preview, so nothing was changed", name)
 		} else if f.original == nil && f.Wanted.Serial == 0 {
@@ -105,7 +118,7 @@ func (f previewFacts) checkShipment(in model.PreviewRequest) error {
 			Hinted("to bring it back, start a new pipeline")
 	case in.Pipeline != 0 && in.Pipeline < w.Pipeline:
 		return model.ErrPreview.Because("the newer pipeline %d has shipped to %s", w.Pipeline, f.Name)
-	case doc.State == model.PreviewStarting, doc.State == model.PreviewErasing:
+	case doc.State == model.CopyStarting, doc.State == model.CopyErasing:
 		return model.ErrState.Because("%s is busy: %s", f.Name, doc.Doing).Hinted("repeat the command afterwards")
 	}
 	return nil
@@ -124,7 +137,7 @@ func (a API) planPreview(ctx context.Context, f previewFacts, in model.PreviewRe
 	}
 	c := previewChange{wanted: f.Wanted}
 	w, t := &c.wanted, f.original.Settings.Previews.WithDefaults(nil)
-	w.Deletes, w.Returns, w.Creates = false, false, f.State() == model.PreviewAbsent
+	w.Deletes, w.Returns, w.Creates = false, false, f.State() == model.CopyAbsent
 	w.Commit, w.Pipeline, w.Expire = store.Text(in.Commit, 64), max(w.Pipeline, in.Pipeline), t.Expire
 	if existing := copies.Find(f.Snapshot, f.Name); !w.Creates && existing != nil && existing.Settings.IsPreview() {
 		c.members = make([]copies.Member, 1)
@@ -166,7 +179,7 @@ func (a API) planCreation(ctx context.Context, f previewFacts, p copies.Planner,
 			certified++
 		}
 		if state := other.State(); strings.HasPrefix(other.Name, app.Project()+"/") &&
-			(state == model.PreviewReady || state == model.PreviewStarting) {
+			(state == model.CopyReady || state == model.CopyStarting) {
 			running = append(running, other)
 		}
 	}
@@ -226,12 +239,13 @@ const unchangedSQL = `
 SELECT (SELECT coalesce(sum((wanted->>'serial')::bigint), 0) FROM forge.copies) = $1
    AND coalesce((SELECT progress->>'erases' FROM forge.copies WHERE name = $2 FOR UPDATE), 'false') = $3::bool::text`
 
-// changePreview stores what `plan` makes of the fleet's state, unless that has changed meanwhile.
+// changePreview stores what `plan` makes of the fleet's state, unless that has changed meanwhile or is nil.
 func (a API) changePreview(
-	r *http.Request, name string, plan func(context.Context, previewFacts) (*previewChange, error),
+	ctx context.Context, fence store.Fence, name string,
+	plan func(context.Context, previewFacts) (*previewChange, error),
 ) error {
-	ctx := asDaemon(r.Context())
-	defer a.Bus.Notify(events.Rollouts)
+	by := store.Text(access.CallerOf(ctx).String(), 256)
+	ctx = asDaemon(ctx)
 	for range 4 * maxAttempts {
 		var serials int64
 		err := a.Store.QueryRow(ctx,
@@ -244,18 +258,21 @@ func (a API) changePreview(
 			return err
 		}
 		c, err := plan(ctx, f)
-		if err != nil {
+		if err != nil || c == nil {
 			return err
 		}
-		c.wanted.Serial, c.wanted.By, c.wanted.At = f.Wanted.Serial+1, caller(r), f.Now.UTC()
-		if err := a.storePreview(ctx, f, serials, *c); !errors.Is(err, errOvertaken) && !vault.Overtaken(err) {
+		c.wanted.Serial, c.wanted.By, c.wanted.At = f.Wanted.Serial+1, by, f.Now.UTC()
+		if err := a.storePreview(ctx, fence, f, serials, *c); !errors.Is(err, errOvertaken) && !vault.Overtaken(err) {
+			a.Bus.Notify(events.Rollouts)
 			return err
 		}
 	}
 	return model.ErrState.Because("other requests about previews keep coming first").Hinted("repeat the command")
 }
 
-func (a API) storePreview(ctx context.Context, f previewFacts, serials int64, c previewChange) error {
+func (a API) storePreview(
+	ctx context.Context, fence store.Fence, f previewFacts, serials int64, c previewChange,
+) error {
 	var b pgx.Batch
 	var names []string
 	for _, m := range c.members {
@@ -277,6 +294,7 @@ func (a API) storePreview(ctx context.Context, f previewFacts, serials int64, c 
 	var foreign string
 	err := a.Store.Tx(ctx, func(ctx context.Context, tx pgx.Tx) error {
 		var checks pgx.Batch
+		fence.Queue(&checks)
 		checks.Queue(exposure.LockSQL)
 		query.Row(&checks, &isUnchanged, unchangedSQL, serials, f.Name, f.Progress.Erases)
 		query.Row(&checks, &foreign, foreignSQL, names, f.Name)
@@ -297,14 +315,14 @@ func (a API) storePreview(ctx context.Context, f previewFacts, serials int64, c 
 	return nil
 }
 
-// RequestFor returns the rollout with which the coordinator takes a step of a preview.
-func (a API) RequestFor(ctx context.Context, step copies.Step, host string) (record.Request, error) {
+// RequestFor returns the rollout with which the coordinator takes a step of a copy.
+func (a API) RequestFor(ctx context.Context, step copies.Step) (record.Request, error) {
 	ctx = asDaemon(ctx)
 	p, err := a.find(ctx, step.Environment)
 	switch {
 	case err != nil:
 		return record.Request{}, err
-	case step.Kind == copies.Erase:
+	case !step.IsRollout():
 		return a.stop(ctx, p, "")
 	case step.Kind == copies.Deploy:
 		request, err := a.deploy(ctx, p, step.Version)
@@ -318,7 +336,7 @@ func (a API) RequestFor(ctx context.Context, step copies.Step, host string) (rec
 		return record.Request{}, err
 	}
 	return a.restoreRequest(ctx, p, step.Version, record.Restore{
-		Action: model.Restore, To: cmp.Or(host, p.Home.Host), Of: source.Name, Backup: *source.Settings.Backup,
+		Action: model.Restore, To: step.Host, Of: source.Name, Backup: *source.Settings.Backup,
 		OldHomeIsOff: true,
 	})
 }

@@ -130,7 +130,10 @@ func (a API) readPreview(ctx context.Context, name string) (f previewFacts, err 
 		return f, err
 	}
 	f.Copy = append(own, copies.Copy{Name: name})[0]
-	f.others = slices.DeleteFunc(f.others, func(c copies.Copy) bool { return c.Name == name })
+	f.others = slices.DeleteFunc(f.others, func(c copies.Copy) bool { return c.Name == name || c.IsStaging() })
+	if f.IsStaging() { // A request for a preview of this name is refused.
+		f.Copy = copies.Copy{Name: name}
+	}
 	f.Snapshot, err = a.read(ctx, "")
 	f.original = templateOf(f.Snapshot, model.Settings{Name: name}.Project())
 	return f, err
@@ -146,8 +149,8 @@ func describe(c copies.Copy, s record.Snapshot) model.Preview {
 		for _, bytes := range e.Reports[c.Wanted.Host].VolumeBytes {
 			doc.Bytes += bytes
 		}
-		if _, isOrdered := e.Orders[c.Wanted.Host]; e.Deleted && isOrdered && doc.State == model.PreviewAbsent {
-			doc.State, doc.Doing = model.PreviewErasing, "waiting for "+c.Wanted.Host+" to erase "+e.Name
+		if _, isOrdered := e.Orders[c.Wanted.Host]; e.Deleted && isOrdered && doc.State == model.CopyAbsent {
+			doc.State, doc.Doing = model.CopyErasing, "waiting for "+c.Wanted.Host+" to erase "+e.Name
 			if doc.AwaitsHost = !s.Host(c.Wanted.Host).Present; doc.AwaitsHost {
 				doc.Warnings = []string{c.Wanted.Host + " is absent, and erases the files when it returns"}
 			}

@@ -47,8 +47,8 @@ type Config struct {
 	// Before an undo leaves a phase, it is called with a phase such as "after undo stop".
 	// Before it parses the file of a followed release, it is called with the phase "reading".
 	Before func(environment string, phase model.Phase)
-	// RequestFor returns the rollout of a preview's step on a host.
-	RequestFor func(ctx context.Context, step copies.Step, host string) (record.Request, error)
+	// RequestFor returns the rollout of a copy's step.
+	RequestFor func(ctx context.Context, step copies.Step) (record.Request, error)
 	Logger     *slog.Logger
 
 	// ConsoleName is the console's public name in this daemon's settings, or "".

@@ -1,4 +1,4 @@
-// This file takes the steps of previews. Package copies decides each.
+// This file takes the steps of previews and of staging copies. Package copies decides each.
 
 package coordinator
 
@@ -37,12 +37,10 @@ type copyScan struct {
 // startCopyScan starts that worker if it may have something to do.
 func (r *run) startCopyScan(ctx context.Context, g cluster.RoleGuard, all []record.Snapshot, changes uint64) {
 	k, scan := key{job: "previews"}, &r.copyScan
-	hasPreview := slices.ContainsFunc(all, func(s record.Snapshot) bool {
-		return slices.ContainsFunc(s.Environments, func(e *record.Environment) bool {
-			return e.Settings.Preview != nil
-		})
+	hasCopy := slices.ContainsFunc(all, func(s record.Snapshot) bool {
+		return slices.ContainsFunc(s.Environments, func(e *record.Environment) bool { return e.Settings.CopyOf != "" })
 	})
-	if r.workers.Busy(k) || !hasPreview && !scan.isBusy && scan.hasRun {
+	if r.workers.Busy(k) || !hasCopy && !scan.isBusy && scan.hasRun {
 		return
 	}
 	if since := time.Since(scan.at); changes != scan.changes || since >= expireEvery || scan.isBusy &&
@@ -69,7 +67,7 @@ func (r *run) scanCopies(ctx context.Context, g cluster.RoleGuard) (failure erro
 		_, isBusy := c.Step()
 		r.copyScan.isBusy = r.copyScan.isBusy || isBusy
 		if err := r.advanceCopy(ctx, g, c, now); err != nil {
-			failure = errors.Join(failure, fmt.Errorf("the preview %s: %w", c.Name, err))
+			failure = errors.Join(failure, fmt.Errorf("the copy %s: %w", c.Name, err))
 		}
 	}
 	return failure
@@ -80,7 +78,7 @@ const outcomeSQL = `
 SELECT finished_at, state = 'live', coalesce(progress->>'reason', state),
        coalesce((SELECT receipt->>'warning' FROM forge.rollout_receipts WHERE rollout_id = $1), '')
   FROM forge.rollouts WHERE id = $1 UNION ALL
-SELECT finished_at, state = 'succeeded', concat_ws(': ', 'its seed has failed', reason), ''
+SELECT finished_at, state = 'succeeded', coalesce(reason, state), ''
   FROM forge.commands WHERE id = $1`
 
 func (r *run) advanceCopy(ctx context.Context, g cluster.RoleGuard, c copies.Copy, now time.Time) error {
@@ -100,9 +98,13 @@ func (r *run) advanceCopy(ctx context.Context, g cluster.RoleGuard, c copies.Cop
 			return err
 		}
 		facts.Outcome, facts.Environment = append(outcomes, copies.Outcome{})[0], append(s.Environments, nil)[0]
+		if e := facts.Environment; e != nil {
+			present, _ := s.Place(e, e.Settings.Hosts)
+			facts.HasHost = s.Host(step.Host).Present || step.Host == "" && len(present) > 0
+		}
 	}
 	next, move := c.Advance(facts)
-	if move == copies.Wait && (next == c.Progress || c.State() == model.PreviewAbsent) {
+	if move == copies.Wait && (next == c.Progress || c.State() == model.CopyAbsent) {
 		return nil
 	}
 	id := ulid.Make().String()
@@ -147,12 +149,13 @@ func (r *run) writeOf(
 	case move == copies.Delete:
 		return func(b *pgx.Batch) {
 			b.Queue(record.DeleteSQL, e.Name)
-			record.QueueForget(b, e.Name, c.Wanted.Returns)
-			b.Queue(unusedReleasesSQL, e.Settings.Project())
+			if record.QueueForget(b, e.Name, c.Wanted.Returns); !c.IsStaging() {
+				b.Queue(unusedReleasesSQL, e.Settings.Project())
+			}
 		}, nil
 	case step.Kind == copies.Place:
 		home := record.HomeRequest{
-			ID: id, Host: c.Wanted.Host, Replaces: e.Home.Number, Generation: uint64(g.Generation()),
+			ID: id, Host: step.Host, Replaces: e.Home.Number, Generation: uint64(g.Generation()),
 		}
 		return func(b *pgx.Batch) {
 			b.Queue(`UPDATE forge.environments SET home_request = $2 WHERE name = $1`, e.Name, home)
@@ -161,8 +164,15 @@ func (r *run) writeOf(
 		return func(b *pgx.Batch) {
 			b.Queue(record.RequestBackupSQL, id, e.Name, model.PreviewSeedTask, record.CommandRequest{}, c.Wanted.By)
 		}, nil
+	case step.Command() != nil:
+		run := record.CommandRequest{ExecRequest: model.ExecRequest{
+			Run: step.Command(), Timeout: model.Duration(time.Minute),
+		}}
+		return func(b *pgx.Batch) {
+			b.Queue(record.RequestCommandSQL, id, e.Name, "", run, copies.Server(e, step.Host), c.Wanted.By, "")
+		}, nil
 	default:
-		request, err := r.RequestFor(ctx, step, c.Wanted.Host)
+		request, err := r.RequestFor(ctx, step)
 		request.ID, request.By = id, c.Wanted.By
 		return request.Queue, err
 	}

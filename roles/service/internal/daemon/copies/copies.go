@@ -1,12 +1,14 @@
-// Package copies has previews as objects of the daemon.
+// Package copies has previews and staging copies as objects of the daemon.
 //
-// A request stores the preview's environments and secrets (template.go), and the steps that bring it to a version. The
-// coordinator takes those steps, each in one fenced transaction with its progress (advance.go), so each happens once.
+// A request stores the steps that bring a copy to a version (refill.go), and for a preview also its environments and
+// secrets (template.go). The coordinator takes those steps, each in one fenced transaction with its progress
+// (advance.go), so each happens once.
 //
 // This file defines the rows of forge.copies, whose JSON is a stored format.
 package copies
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -38,6 +40,8 @@ type Wanted struct {
 	Creates bool     `json:"creates,omitempty"` // a failure then erases it
 	Deletes bool     `json:"deletes,omitempty"`
 	Returns bool     `json:"returns,omitempty"` // see model.PreviewDeletion
+	// Originals has the copy_of of each member of a staging copy. It is empty for a preview.
+	Originals map[string]string `json:"originals,omitempty"`
 
 	Address  string         `json:"address,omitempty"`
 	Commit   string         `json:"commit,omitempty"`
@@ -52,6 +56,7 @@ type Step struct {
 	Kind        StepKind `json:"kind"`
 	Environment string   `json:"environment"`
 	Version     string   `json:"version,omitempty"`
+	Host        string   `json:"host,omitempty"` // defaults to Wanted.Host; without either, the labels decide
 }
 
 // StepKind says what a step does.
@@ -59,18 +64,24 @@ type StepKind string
 
 // These are the kinds.
 const (
-	Place   StepKind = "place" // makes Wanted.Host its home
+	Place   StepKind = "place" // makes the host its home
 	Deploy  StepKind = "deploy"
 	Restore StepKind = "restore" // from the backup of its original
 	Seed    StepKind = "seed"
+	Halt    StepKind = "stop"
 	Erase   StepKind = "erase"
+	// SetPassword gives a PostgreSQL the password in its secret. RevokePasswords also removes those of other roles.
+	SetPassword     StepKind = "set-password"
+	RevokePasswords StepKind = "revoke-passwords"
+	EmptyRedis      StepKind = "empty"
 )
 
 // Progress says how far the coordinator has come with one request.
 type Progress struct {
 	Serial    int64     `json:"serial,omitempty"`
 	Done      int       `json:"done,omitempty"`
-	Pending   string    `json:"pending,omitempty"` // the rollout or the command of the present step
+	Pending   string    `json:"pending,omitempty"` // the rollout or the command of the present step, or the failed one
+	BeganAt   time.Time `json:"began_at,omitzero"` // of the present step, or of Pending
 	Erases    bool      `json:"erases,omitempty"`  // the steps are those of an erasure, after a failure or the expiry
 	Failure   string    `json:"failure,omitempty"`
 	Warning   string    `json:"warning,omitempty"` // of its restores
@@ -110,20 +121,25 @@ func (c Copy) Step() (_ Step, ok bool) {
 	if p.Done >= len(steps) {
 		return Step{}, false
 	}
-	return steps[p.Done], true
+	step := steps[p.Done]
+	step.Host = cmp.Or(step.Host, c.Wanted.Host)
+	return step, true
 }
 
+// IsStaging reports whether its environments are written by hand, and not made from a template. It never expires.
+func (c Copy) IsStaging() bool { return len(c.Wanted.Originals) > 0 }
+
 // State returns what it is doing.
-func (c Copy) State() model.PreviewState {
+func (c Copy) State() model.CopyState {
 	switch _, isBusy := c.Step(); {
 	case c.Present().Erases && isBusy:
-		return model.PreviewErasing
+		return model.CopyErasing
 	case c.Present().Erases || c.Wanted.Serial == 0:
-		return model.PreviewAbsent
+		return model.CopyAbsent
 	case isBusy:
-		return model.PreviewStarting
+		return model.CopyStarting
 	}
-	return model.PreviewReady
+	return model.CopyReady
 }
 
 // ExpiresAt returns when it is erased unless somebody ships to it or visits it.
@@ -132,20 +148,33 @@ func (c Copy) ExpiresAt() time.Time {
 	return used.Add(time.Duration(c.Wanted.Expire))
 }
 
-// Document returns it as the API shows it.
-func (c Copy) Document() model.Preview {
-	doc := model.Preview{Name: c.Name, State: c.State(), Serial: c.Wanted.Serial, Failure: c.Present().Failure}
-	if doc.State == model.PreviewStarting || doc.State == model.PreviewReady {
-		doc.Address, doc.Commit, doc.ExpiresAt = c.Wanted.Address, c.Wanted.Commit, c.ExpiresAt()
-		doc.Warnings = strings.FieldsFunc(c.Present().Warning, func(r rune) bool { return r == '\n' })
+// Status returns its progress as the API shows it.
+func (c Copy) Status() model.CopyStatus {
+	p := c.Present()
+	s := model.CopyStatus{Name: c.Name, State: c.State(), Serial: c.Wanted.Serial, Failure: p.Failure}
+	if !p.Erases {
+		s.Warnings = strings.FieldsFunc(p.Warning, func(r rune) bool { return r == '\n' })
 	}
 	if step, ok := c.Step(); ok {
 		verbs := map[StepKind]string{
-			Place: "placing", Deploy: "starting", Restore: "filling", Seed: "seeding", Erase: "erasing",
+			Place: "placing", Deploy: "starting", Restore: "filling", Seed: "seeding", Halt: "stopping",
+			Erase: "erasing", SetPassword: "securing", RevokePasswords: "securing", EmptyRedis: "emptying",
 		}
-		if doc.Doing = verbs[step.Kind] + " " + step.Environment; step.Kind == Deploy && step.Environment == c.Name {
-			doc.Rollout = c.Present().Pending
+		s.Doing = verbs[step.Kind] + " " + step.Environment
+		if step.Kind == Deploy && step.Environment == c.Name {
+			s.Rollout = p.Pending
 		}
+	} else if p.Failure != "" && c.IsStaging() {
+		s.Rollout = p.Pending
+	}
+	return s
+}
+
+// Document returns a preview as the API shows it.
+func (c Copy) Document() model.Preview {
+	doc := model.Preview{CopyStatus: c.Status()}
+	if doc.State == model.CopyStarting || doc.State == model.CopyReady {
+		doc.Address, doc.Commit, doc.ExpiresAt = c.Wanted.Address, c.Wanted.Commit, c.ExpiresAt()
 	}
 	return doc
 }

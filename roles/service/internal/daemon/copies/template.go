@@ -87,7 +87,7 @@ func (p Planner) Update(existing *record.Environment) (Member, []Step, error) {
 		}
 	}
 	m.allowSecrets()
-	return m, []Step{{Deploy, p.Name, p.Version}}, err
+	return m, []Step{{Kind: Deploy, Environment: p.Name, Version: p.Version}}, err
 }
 
 // These are the secrets in which an application gets the URLs of its servers.
@@ -104,7 +104,7 @@ func (p Planner) Create() (members []Member, steps []Step, err error) {
 		if !slices.ContainsFunc(steps, func(s Step) bool { return s.Environment == name }) && kind == Deploy {
 			steps = append(steps, Step{Kind: Place, Environment: name})
 		}
-		steps = append(steps, Step{kind, name, version})
+		steps = append(steps, Step{Kind: kind, Environment: name, Version: version})
 	}
 	app.Uses = map[string]string{}
 	hasURL := map[string]bool{}

@@ -17,14 +17,20 @@ func storableDisks(reported []model.Disk) (disks []model.Disk) {
 		for i, name := range d.Environments {
 			d.Environments[i] = store.Text(name, 129)
 		}
-		d.ID, d.Contents = store.Text(d.ID, 64), d.Contents[:min(len(d.Contents), model.MaxDiskContents)]
-		for i, c := range d.Contents {
-			c.Kind, c.Environment, c.Path = model.ContentKind(store.Text(string(c.Kind), 32)), store.Text(c.Environment, 129), store.Text(c.Path, maxText)
-			d.Contents[i] = c
-		}
+		d.ID, d.Contents, d.Left = store.Text(d.ID, 64), storableContents(d.Contents), storableContents(d.Left)
 		if d.Free >= 0 && d.Size > 0 && d.FreeInodes >= 0 && !seen[d.Path] {
 			disks, seen[d.Path] = append(disks, d), true
 		}
 	}
 	return disks
+}
+
+func storableContents(all []model.DiskContent) []model.DiskContent {
+	all = all[:min(len(all), model.MaxDiskContents)]
+	for i, c := range all {
+		c.Kind, c.Environment, c.Path = model.ContentKind(store.Text(string(c.Kind), 32)),
+			store.Text(c.Environment, 129), store.Text(c.Path, maxText)
+		all[i] = c
+	}
+	return all
 }

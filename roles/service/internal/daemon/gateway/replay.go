@@ -225,7 +225,7 @@ func (r replay) present(ctx context.Context, state pglog.SharedState) (now time.
 		}
 	}
 	if !state.HasBase { // That has an alarm of its own if it lasts.
-		r.note("the log was not replayed: " + state.Problem)
+		r.note("the WAL was not replayed: " + state.Problem)
 		return now, pglog.ErrNotLogged
 	}
 	return now, r.Store.QueryRow(ctx, "SELECT clock_timestamp()").Scan(&now)

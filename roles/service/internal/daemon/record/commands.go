@@ -45,6 +45,11 @@ type CommandRequest struct {
 	Restore *wire.RestoreStep `json:"restore,omitempty"`
 }
 
+// RequestCommandSQL stores a request for a task or a command, unless that conflicts with another.
+const RequestCommandSQL = `
+INSERT INTO forge.commands (id, environment, task, request, host, requested_by, idempotency_key)
+  VALUES ($1, $2, $3, $4, $5, $6, nullif($7, '')) ON CONFLICT DO NOTHING`
+
 // CommandJSON is the SQL expression that builds a Command from a row c of forge.commands.
 const CommandJSON = `jsonb_build_object('id', c.id, 'ordinal', c.ordinal, 'environment', c.environment,
 	'task', c.task, 'due_at', c.due_at, 'run', c.request->'run', 'host_named', c.request->>'host' <> '',

@@ -128,5 +128,10 @@ func (s server) measureDisks() (disks []model.Disk) {
 			add(e.folder.Volumes(v.Name()), e.name)
 		}
 	}
+	if len(disks) > 0 {
+		disks[0].Left = space.Left(s.environments.dir(), func(name string) bool {
+			return slices.ContainsFunc(all, func(e *environment) bool { return e.name == name })
+		})
+	}
 	return disks
 }

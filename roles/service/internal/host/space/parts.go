@@ -38,6 +38,22 @@ func Environments(dir string) (parts []Part) {
 	return parts
 }
 
+// Left returns the folders that still have the data of an environment which the host does not run.
+func Left(dir string, runs func(environment string) bool) (left []model.DiskContent) {
+	for _, project := range entries(dir, "") {
+		for _, path := range entries(project, "") {
+			f := folder.Folder(path)
+			if !runs(f.Environment()) && len(left) < model.MaxDiskContents &&
+				len(entries(f.Volumes(), ""))+len(entries(f.SetAside(), "")) > 0 {
+				left = append(left, model.DiskContent{
+					Kind: model.ContentVolumes, Environment: f.Environment(), Path: path,
+				})
+			}
+		}
+	}
+	return left
+}
+
 // entries returns the paths of a folder's entries whose names begin with prefix.
 func entries(dir, prefix string) (paths []string) {
 	all, _ := os.ReadDir(dir) // The folder may not exist.

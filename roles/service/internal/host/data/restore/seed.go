@@ -27,6 +27,12 @@ import (
 // seedLife is the age from which a seed is renewed.
 const seedLife = 24 * time.Hour
 
+// packScript prints the folders of its arguments as an archive. The load has left up to max_wal_size of WAL, but after
+// a clean shutdown the server needs only the checkpoint that it has written last.
+const packScript = `ls -t "$PGDATA"/pg_wal/???????????????????????? 2>/dev/null | tail -n +4 |
+while read -r segment; do rm -f "$segment"; done
+exec tar -cf - -C / "$@"`
+
 // seedName differs for all that the files depend on.
 func seedName(rev model.Revision) string {
 	var script string
@@ -65,7 +71,7 @@ func (r *Restores) saveSeed(ctx context.Context, s scratch.Server) error {
 	}
 	defer os.Remove(file.Name())
 	defer file.Close()
-	argv := []string{"tar", "-cf", "-", "-C", "/"}
+	argv := []string{"sh", "-c", packScript, "pack"}
 	for _, name := range s.Rev.Service.VolumeNames() {
 		argv = append(argv, path.Clean(s.Rev.Service.Volumes[name])[1:])
 	}
