@@ -324,6 +324,10 @@ type Environment struct {
 	Failure string `json:"failure,omitempty"`
 	// UsedDown has a sentence for each environment that the live version uses, and that is down. Lists omit it.
 	UsedDown []string `json:"used_down,omitempty"`
+	// BackupIsBehind is true if its backup has a problem, or that of an environment which it uses. UnsafeData has a
+	// sentence for each such problem that Health does not list.
+	BackupIsBehind bool     `json:"backup_is_behind,omitempty"`
+	UnsafeData     []string `json:"unsafe_data,omitempty"`
 	// NewerSecrets lists the stored secrets that have changed since the service started. Their new values
 	// take effect at the next restart. The field is omitted when environments are listed.
 	NewerSecrets []string     `json:"newer_secrets,omitempty"`

@@ -60,13 +60,15 @@ func (e Environment) Summarize() EnvironmentState {
 }
 
 // Headline returns the state, followed by what the state alone would hide: a high share of failed requests that is no
-// outage, or that a live application uses an environment which is down.
+// outage, that a live application uses an environment which is down, or that its data is not safe.
 func (e Environment) Headline() string {
 	switch state := e.Summarize(); {
 	case e.HasManyErrors():
 		return fmt.Sprintf("%s, %d%% errors", state, (100*e.Health.Errors+e.Health.Requests/2)/e.Health.Requests)
 	case state == StateLive && len(e.UsedDown) > 0:
 		return string(state) + ", dependency down"
+	case state == StateLive && e.BackupIsBehind:
+		return string(state) + ", backup behind"
 	default:
 		return string(state)
 	}

@@ -9,11 +9,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/chromedp/chromedp"
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/testkit/fleet"
+	"github.com/forgeyard/forgeyard/testkit/internal/farbucket"
 	"github.com/forgeyard/forgeyard/testkit/internal/giteatest"
 	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
 )
@@ -109,5 +111,69 @@ func TestBrowserShowsAUsedPostgresAndUndoesAMigrationOfIt(t *testing.T) {
 		b.click("#deploy button")
 		b.shows(".note", "will run it again")
 		b.look("deploy-undone")
+	}, runtimes.Podman)
+}
+
+func TestBrowserShowsAStoppedBucketWhereverTheDataIsUsed(t *testing.T) {
+	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
+		m := newDrillTeam(t, rt, false)
+		bucket := farbucket.New(t, m.bucket.Client.EndpointURL().Host, farbucket.Behavior{})
+		m.sh("sed -i 's/" + m.bucket.Client.EndpointURL().Host + "/" + bucket.Addr + "/' production.yaml; " +
+			"grep -q " + bucket.Addr + " production.yaml; forgeyard env set production.yaml")
+		m.deployWith("1", "backup: postgres")
+		m.sql("postgres", "CREATE TABLE orders (id bigint PRIMARY KEY)")
+		m.snapshot("--init")
+		m.run("env", "set", m.write("app.yaml", "{name: "+migrating+", hosts: [env=production], "+
+			"uses: {db: "+production+"}, rollout: {watch: 0s}}"))
+		m.migrate("1", "SELECT")
+		m.awaitLog()
+		b, console := m.openTab(t.TempDir(), ""), m.Nodes()[0].Endpoint()+"/console/"
+		b.open(console)
+		b.when("#running", `!document.querySelector("#troubled")`)
+
+		bucket.Set(farbucket.Behavior{Refuses: true})
+		m.order(1)
+		began := time.Now()
+		b.shows("#troubled", "it uses "+production+", where the continuous backup is safe only up to")
+		t.Logf("the open page knows it after %s", time.Since(began))
+		b.look("home-without-bucket")
+		b.open(console + "environments/" + migrating)
+		b.shows("#unsafe-data", "safe only up to")
+		b.shows("main", "live, backup behind")
+		b.look("overview-without-bucket")
+		b.checkAccessibility()
+		b.click("#tab-data")
+		b.shows(".store .log", "safe only up to")
+		b.look("data-without-bucket")
+		require.Regexp(t, `(?s)live, backup behind.*safe\s+only`, m.run("env", "status", migrating))
+
+		bucket.Set(farbucket.Behavior{})
+		b.when(".store .log .good", `!document.querySelector("#unsafe-data")`)
+	}, runtimes.Podman)
+}
+
+func TestBrowserFollowsAPreviewFromItsCreationToItsExpiry(t *testing.T) {
+	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
+		m := newPreviewTeam(t, rt)
+		m.setTemplate("data: empty")
+		m.sh("sed -i 's/expire: 3d/expire: 1m/' web.yaml; forgeyard env set web.yaml")
+		b, console := m.openTab(t.TempDir(), ""), m.Nodes()[0].Endpoint()+"/console/"
+		b.open(console)
+		ship := m.shell("CI_COMMIT_SHA=" + strings.Repeat("c0ffee12", 5) + " " +
+			m.shipping("pr-1", "SELECT pg_sleep(5)"))
+		require.NoError(t, ship.Start())
+		b.shows(".preview", "web/pr-1 is starting")
+		require.NoError(t, ship.Wait())
+		b.when(".preview", `/is ready at http:..pr-1.example.org · c0ffee1 .*expires/.test(e.innerText)`)
+		b.look("home-preview")
+		b.checkAccessibility()
+		b.click(".preview a")
+		b.shows("#preview", "A preview of web/production")
+		b.look("overview-preview")
+		b.open(console + "environments")
+		b.shows(".preview", "web/pr-1")
+		b.when("main", `!e.innerText.includes("pr-1")`)
+		b.look("environments-after-expiry")
+		require.NotContains(t, m.run("env", "list"), "pr-1")
 	}, runtimes.Podman)
 }

@@ -48,7 +48,7 @@ func setback(e model.Environment) string {
 func needsAttention(e model.Environment) bool {
 	hasProblem := e.Health != nil && len(e.Health.Problems) > 0
 	troubled := slices.Contains([]model.EnvironmentState{model.StateDegraded, model.StateWaiting}, e.Summarize())
-	return e.Outage() == nil && (hasProblem || troubled || e.HasManyErrors() || setback(e) != "")
+	return e.Outage() == nil && (hasProblem || e.BackupIsBehind || troubled || e.HasManyErrors() || setback(e) != "")
 }
 
 // hostChip is a host in a list of environments.

@@ -228,7 +228,7 @@ func environmentResult(e model.Environment) shell.Result {
 }
 
 func usedDownFacts(e model.Environment) (facts [][2]string) {
-	for _, outage := range e.UsedDown {
+	for _, outage := range slices.Concat(e.UsedDown, e.UnsafeData) {
 		facts = append(facts, [2]string{"warning", outage})
 	}
 	return facts

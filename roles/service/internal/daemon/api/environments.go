@@ -20,6 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/copies"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/judge"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
@@ -137,11 +138,20 @@ func (a API) listEnvironments(_ http.ResponseWriter, r *http.Request) (int, mode
 		return 0, list, err
 	}
 	mine := access.CallerOf(r.Context()).Scopes(access.EnvRead)
+	find := func(_ context.Context, name string) (place, error) {
+		if e := copies.Find(s, name); e != nil {
+			return place{e, s}, nil
+		}
+		return place{}, model.ErrNoEnvironment
+	}
 	for _, j := range judge.Fleet(s, counts) {
 		if e := j.Environment; e != nil && !e.Deleted && mine.Cover(e.Name) {
 			doc := place{e, s}.document()
 			doc.Health = j.Document(alarms)
 			doc.State = doc.Summarize()
+			if err := a.addUnsafeData(r.Context(), &doc, place{e, s}, find); err != nil {
+				return 0, list, err
+			}
 			list.Environments = append(list.Environments, doc)
 		}
 	}
@@ -194,6 +204,9 @@ func (a API) environment(ctx context.Context, name string) (int, model.Environme
 	}
 	batch := func(fill func(*pgx.Batch)) error { return a.Store.Batch(ctx, fill) }
 	if doc.UsedDown, err = p.ReadLiveOutages(batch, p.Environment); err != nil {
+		return 0, doc, err
+	}
+	if err := a.addUnsafeData(ctx, &doc, p, a.find); err != nil {
 		return 0, doc, err
 	}
 	if p.Settings.IsPreview() {
