@@ -86,6 +86,7 @@ func compareWithLitestream(b *testing.B, megabytes string) {
 	require.NoError(b, err)
 	cache, _ := os.UserCacheDir()
 	m, litestream := newJournalTeam(b), filepath.Join(cache, "forgeyard/conda/litestream/bin/litestream")
+	m.patience = time.Hour
 	defer m.sh("forgeyard env stop " + production + " --yes --wait; rm -rf twin* .twin* " + m.folder + "/*/*/db")
 	report := func(name string, ours, theirs float64) {
 		b.ReportMetric(ours, megabytes+"MB-"+name)
@@ -157,6 +158,7 @@ func compareWithLitestream(b *testing.B, megabytes string) {
 	ours := time.Since(began)
 	m.sh("env -i " + litestream + " restore -config " + config + " -o twin-back " + m.dir + "/twin; sync twin-back")
 	report("restore-s", ours.Seconds(), (time.Since(began) - ours).Seconds())
+	b.Log(m.sh("forgeyard env history shop/staging -o json | jq -c '.rollouts[0] | [.requested_at, .phases]'"))
 	m.sh("forgeyard env stop shop/staging --yes --wait; forgeyard env delete shop/staging --yes")
 }
 
