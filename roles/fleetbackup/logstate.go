@@ -82,7 +82,7 @@ func (s *logState) note(state pglog.State, p pglog.Progress) {
 	s.State, s.HasBase, s.Current, s.SlotProblem = state, p.History != "", p.Current, p.SlotProblem
 	s.BaseProblem = ""
 	if p.BaseProblem != "" {
-		s.BaseProblem = "the base has failed: " + p.BaseProblem
+		s.BaseProblem = "the base backup has failed: " + p.BaseProblem
 	}
 	if s.HasBase {
 		s.extendSpan(p)
@@ -139,18 +139,18 @@ UPDATE forge.fleet_backup
 
 // finding reports a log that stays behind, a slot that does not advance, and a base that has failed.
 func (r logRow) finding() (f health.Finding, found bool) {
-	f = health.Finding{Code: codeFailing, Severity: health.SeverityFailure, Subject: "the log of Patroni"}
+	f = health.Finding{Code: codeFailing, Severity: health.SeverityFailure, Subject: "the WAL of Patroni"}
 	switch s := r.proved(); {
 	case !r.isShared():
 	case !s.BehindSince.IsZero() && r.Now.Sub(s.BehindSince) >= logPatience:
 		f.Summary, f.Evidence = "the continuous backup of Patroni is behind", s.Problem
-		f.Fix = "fix the cause; the log then catches up by itself"
+		f.Fix = "fix the cause; the WAL then catches up by itself"
 	case s.Current && s.SlotProblem != "":
 		f.Summary, f.Evidence = "Patroni retains WAL that the bucket has", s.SlotProblem
 		f.Fix = "fix the cause; the daemon tries again every two seconds"
 	case s.Current && s.BaseProblem != "":
-		f.Summary, f.Evidence = "the log of Patroni has no new base, so its replay grows", s.BaseProblem
-		f.Fix = "fix the cause; the base is tried again within five minutes"
+		f.Summary, f.Evidence = "the WAL of Patroni has no new base backup, so its replay grows", s.BaseProblem
+		f.Fix = "fix the cause; the base backup is tried again within five minutes"
 	}
 	return f, f.Summary != ""
 }

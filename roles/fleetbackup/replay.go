@@ -201,7 +201,7 @@ func (r replayer) replay(
 	})
 	scratch := pglog.Scratch{Time: plan.Time(), Warning: plan.Warning()}
 	if err = r.lay(ctx, &server, base); err == nil {
-		r.Note("replaying the log on " + r.host.Self.Name)
+		r.Note("replaying the WAL on " + r.host.Self.Name)
 		err = server.replay(ctx, pieces, scratch, r.use)
 	}
 	if err != nil && ctx.Err() != nil {
@@ -212,7 +212,7 @@ func (r replayer) replay(
 
 // lay writes a base into the server's data directory.
 func (r replayer) lay(ctx context.Context, server *scratchServer, base restic.Snapshot) error {
-	r.Note(fmt.Sprintf("downloading the base %s of the fleet's log", base.ShortID()))
+	r.Note(fmt.Sprintf("downloading the fleet's base backup %s", base.ShortID()))
 	err := server.feed(ctx, []string{"tar", "-xof", "-", "-C", server.data()}, func(w io.Writer) error {
 		return r.client.CopyFile(ctx, base.ID, baseFile, w)
 	})
@@ -224,7 +224,7 @@ func (r replayer) lay(ctx context.Context, server *scratchServer, base restic.Sn
 	}
 	text, err := os.ReadFile(filepath.Join(server.data(), factsFile))
 	if err != nil || json.Unmarshal(text, &server.facts) != nil || !server.facts.IsValid() {
-		return fmt.Errorf("%w: the base %s lacks its key", pglog.ErrDamaged, base.ShortID())
+		return fmt.Errorf("%w: the base backup %s lacks its key", pglog.ErrDamaged, base.ShortID())
 	}
 	if err := server.findPrograms(&r.tools); err != nil {
 		return fmt.Errorf("%s: %w", r.host.Self.Name, err)

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-var errIncompleteBase = errors.New("the newest base lacks its log")
+var errIncompleteBase = errors.New("the newest base backup lacks its WAL or its journal")
 
 // Base is a copy of a server's files that the caller has stored. It can be restored only if it has a label too.
 type Base struct {
@@ -148,7 +148,7 @@ func (v *inventory) spanOf(c chain, start Position, first restorepoint.Reading) 
 		}
 	}
 	if c.resume != 0 {
-		span.Gap = fmt.Errorf("the bucket lacks the log from %s to %s, which follows %s", c.end, c.resume,
+		span.Gap = fmt.Errorf("the bucket lacks the changes from %s to %s, which follows %s", c.end, c.resume,
 			span.Readings[len(span.Readings)-1].Time.UTC().Format(time.DateTime+" UTC"))
 	}
 	return span

@@ -163,7 +163,7 @@ func (s *Shipper) conclude(shipment *Shipment, base LastBase, err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err == nil && s.state.History.ID != shipment.history {
-		err = errors.New(cmp.Or(s.broken, "the log has been turned off"))
+		err = errors.New(cmp.Or(s.broken, "the continuous backup has been turned off"))
 	}
 	if err == nil {
 		s.noteProgress()
@@ -193,5 +193,5 @@ func (s *Shipper) fail(cause error) error {
 	s.baseProblem, s.retryAt = cause.Error(), time.Now().Add(backoff.Delay(s.failures, 5*time.Second, BaseRetry))
 	s.failures++
 	s.Changed()
-	return fmt.Errorf("the base of the log has failed: %w", cause)
+	return fmt.Errorf("the base backup has failed: %w", cause)
 }

@@ -37,7 +37,7 @@ func (c *Catalogue) gapsOf(history string) (gaps []restorepoint.Gap) {
 		})
 	}
 	var usable []restorepoint.Point
-	doubt := errors.New("the repository has no base of the log")
+	doubt := errors.New("the repository has no base backup")
 	for _, p := range c.Points {
 		if p.Span.Stream == history && p.Doubt != nil {
 			doubt = p.Doubt

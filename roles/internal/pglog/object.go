@@ -147,7 +147,7 @@ func (s shelf) put(ctx context.Context, key string, k kind, o object, content []
 		}
 	}
 	if err := s.store.Put(ctx, s.path(k, o), content); err != nil {
-		return fmt.Errorf("the bucket does not take the log: %w", err)
+		return fmt.Errorf("the bucket does not take the changes: %w", err)
 	}
 	return nil
 }

@@ -71,7 +71,7 @@ func (h History) segmentName(timeline int32, p Position) string {
 
 var (
 	// ErrBroken says that a history cannot be continued. The log must begin again from a new base.
-	ErrBroken = errors.New("the log must begin again from a new base")
+	ErrBroken = errors.New("the continuous backup must begin again from a new base backup")
 	// ErrDamaged says that a stored object is missing or unreadable, so that a retry cannot help.
 	ErrDamaged = errors.New("the stored log is damaged")
 )

@@ -134,7 +134,7 @@ func (r *Receiver) Await(ctx context.Context, p Position) error {
 			if status.Problem != "" {
 				return errors.New(status.Problem)
 			}
-			return fmt.Errorf("the log is behind: %w", context.Cause(ctx))
+			return fmt.Errorf("the continuous backup is behind: %w", context.Cause(ctx))
 		}
 	}
 }

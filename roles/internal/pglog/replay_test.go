@@ -87,7 +87,7 @@ func TestMissingPieceIsNamedWithTheMomentsThatRemain(t *testing.T) {
 		_, err := s.choose(Target{Time: third})
 		var refusal restorepoint.Unreachable
 		require.ErrorAs(t, err, &refusal)
-		require.Contains(t, refusal.Cause, "the bucket lacks the log from ")
+		require.Contains(t, refusal.Cause, "the bucket lacks the changes from ")
 		require.Len(t, refusal.Periods, 2)
 		require.WithinRange(t, refusal.Periods[0].To, first, third)
 		s.requireRestores(Target{Time: first}, 1)
@@ -96,7 +96,7 @@ func TestMissingPieceIsNamedWithTheMomentsThatRemain(t *testing.T) {
 		s.bases = s.bases[1:]
 		end, err := s.choose(Target{})
 		require.NoError(t, err)
-		require.ErrorContains(t, end.source.Loss, "the bucket lacks the log from ")
+		require.ErrorContains(t, end.source.Loss, "the bucket lacks the changes from ")
 		require.Less(t, Position(end.source.Stop.Until), lost.Position)
 	})
 }

@@ -111,10 +111,10 @@ func (s Server) replicate(ctx context.Context) (*pgconn.PgConn, error) {
 	case !isRefused:
 		return conn, err
 	case refusal.Code == forbiddenLogin && !s.Shared:
-		return nil, fmt.Errorf(`the server refuses to stream its log: %w; add the line "local replication all METHOD" `+
+		return nil, fmt.Errorf(`the server refuses to stream its WAL: %w; add the line "local replication all METHOD" `+
 			`to pg_hba.conf, with the method of its other local lines, and reload the server`, refusal)
 	}
-	return nil, fmt.Errorf("the server refuses to stream its log: %w", refusal)
+	return nil, fmt.Errorf("the server refuses to stream its WAL: %w", refusal)
 }
 
 // checkStream returns an error unless the server would stream its log now.

@@ -64,7 +64,7 @@ type Request struct {
 
 // These errors say that the log cannot have a database.
 var (
-	ErrNotLogged  = errors.New("the fleet's backup has no log of its server")
+	ErrNotLogged  = errors.New("the fleet's backup has no WAL of its server")
 	ErrNoDatabase = errors.New("the server did not have the database then")
 )
 
@@ -150,7 +150,7 @@ func (s Server) StreamBase(
 		return 0, err
 	}
 	if len(sent.positions) != 2 {
-		return 0, errors.New("the server has not finished its base")
+		return 0, errors.New("the server has not finished its base backup")
 	}
 	base.end = sent.positions[1]
 	err = s.session(ctx, func(conn *pgx.Conn) error { return conn.QueryRow(ctx, "SELECT now()").Scan(&base.time) })
@@ -229,7 +229,7 @@ func (r *baseReader) readRow(values [][]byte) error {
 		err = position.Scan(values[0])
 		r.positions, r.timeline = append(r.positions, *position), int32(number)
 	case values[0] != nil:
-		return fmt.Errorf("a base cannot have the tablespace %s; move its tables, and drop it", values[1])
+		return fmt.Errorf("a base backup cannot have the tablespace %s; move its tables, and drop it", values[1])
 	default:
 		r.bytes = number << 10
 	}

@@ -228,7 +228,7 @@ func (s *Shipper) launch(last *Shipment, r *Receiver, run func(*Shipment)) *Ship
 
 func (s *Shipper) receive(job *Shipment) {
 	if err := job.receiver.Run(job.ctx); errors.Is(err, ErrBroken) {
-		s.Logger.Info("a history of the log has ended", "history", job.history, "why", err)
+		s.Logger.Info("a stream of the continuous backup has ended", "history", job.history, "why", err)
 		job.cancel(err)
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -294,7 +294,7 @@ func (s *Shipper) Last() *Shipment {
 }
 
 // ErrNoBase says that no history with a base backup is being shipped.
-var ErrNoBase = errors.New("the log has no base yet")
+var ErrNoBase = errors.New("there is no base backup yet")
 
 // Running is like Last, but returns only a shipment that has not stopped.
 func (s *Shipper) Running() (*Shipment, error) {

@@ -45,7 +45,7 @@ func (p DrillProof) Summary() string {
 		steps = append(steps, "the dump was loaded")
 	}
 	if p.Replayed {
-		steps = append(steps, "the log was replayed to its end")
+		steps = append(steps, "the WAL was replayed to its end")
 	}
 	if p.Checked {
 		steps = append(steps, "the check has passed")

@@ -71,7 +71,7 @@ func (m *loggedFleet) failOver() {
 
 func (m *loggedFleet) drill() {
 	said := m.run("forgeyard env backup db/production --drill 2>&1 | tr -s ' \n' ' '")
-	require.Contains(m.t, said, "the log was replayed")
+	require.Contains(m.t, said, "the WAL was replayed")
 }
 
 func otherThan(host int) int {

@@ -197,7 +197,7 @@ func TestGapInTheLogFailsTheDrillAndIsNamedByARestore(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		m := newLoggedTeam(t, rt)
 		m.order(1)
-		require.Contains(t, m.run("env", "backup", production, "--drill"), "the log was replayed to its end")
+		require.Contains(t, m.run("env", "backup", production, "--drill"), "the WAL was replayed to its end")
 		metrics, _ := get(http.DefaultClient, m.Nodes()[0].Endpoint()+"/metrics")
 		require.Contains(t, metrics, `forgeyard_service_log_safe_timestamp_seconds{environment="shop/production"}`)
 
@@ -217,7 +217,7 @@ func TestGapInTheLogFailsTheDrillAndIsNamedByARestore(t *testing.T) {
 			require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o700))
 			require.NoError(t, os.WriteFile(path, content, 0o600))
 		}
-		commands := section(t, "continuous-backup.md", "Read the WAL without Forgeyard")
+		commands := section(t, "reference/wal.md", "Read the WAL without Forgeyard")
 		m.sh(fmt.Sprintf("set -a; . ./backup.env; RESTIC_REPOSITORY=%s; cd %s\n", m.repository, dir) +
 			strings.ReplaceAll(commands, "db/", "shop/") + "mv base/volumes/data .; chown -R postgres data")
 		byHand, err := postgres.Start(t.Context(), postgres.Options{Dir: dir, Extra: postgres.Replicable()})
@@ -228,7 +228,7 @@ func TestGapInTheLogFailsTheDrillAndIsNamedByARestore(t *testing.T) {
 		err = m.bucket.Client.RemoveObject(t.Context(), m.bucket.Name, all[len(all)-1], minio.RemoveObjectOptions{})
 		require.NoError(t, err)
 		after := m.order(2)
-		m.drillFails("the bucket lacks the log from")
+		m.drillFails("the bucket lacks the changes from")
 		code, said := m.try("env", "restore", production, "--at", after, "--yes")
 		require.Equal(t, 1, code, said)
 		require.Regexp(t, `(?s)lacks\s+the\s+log.*`+time.Now().UTC().Format("2006-"), said)

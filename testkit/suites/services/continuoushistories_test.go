@@ -151,7 +151,7 @@ func TestMomentOfAnotherMajorVersionIsReplayedByItsOwnImage(t *testing.T) {
 		require.Equal(t, "1", m.orders())
 		require.Regexp(t, "^18", m.sql("postgres", "SHOW server_version"))
 		m.awaitLog()
-		require.Contains(t, m.run("env", "backup", production, "--drill"), "the log was replayed to its end")
+		require.Contains(t, m.run("env", "backup", production, "--drill"), "the WAL was replayed to its end")
 	}, runtimes.Podman)
 }
 

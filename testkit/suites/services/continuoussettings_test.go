@@ -155,5 +155,5 @@ func (s *tuning) checkMoments(t *testing.T) {
 	require.Equal(t, wanted.orders, s.orders())
 	require.Equal(t, present, s.sql("postgres", presentSQL), "a running server passes on its own")
 	s.awaitLog()
-	require.Contains(t, s.run("env", "backup", production, "--drill"), "the log was replayed to its end")
+	require.Contains(t, s.run("env", "backup", production, "--drill"), "the WAL was replayed to its end")
 }

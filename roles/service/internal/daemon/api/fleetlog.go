@@ -48,7 +48,7 @@ func (a API) logStatus(ctx context.Context, s record.Snapshot, e *record.Environ
 	}
 	switch {
 	case len(state.Systems) == 0 && e.NewestBackup() != nil:
-		status.Problem = "Patroni does not keep its log for the fleet's backup; run: forgeyard fleet apply"
+		status.Problem = "Patroni does not keep its WAL for the fleet's backup; run: forgeyard fleet apply"
 		return status, nil
 	case name == "":
 		status.Problem = "it begins with the next backup"

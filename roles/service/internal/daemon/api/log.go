@@ -54,9 +54,9 @@ func (a API) checkMoment(ctx context.Context, source place, id string) error {
 	}
 	cause := "only backup: postgres with an s3: repository stores one"
 	if source.IsExternal() {
-		cause = "its last backup was not of the fleet's Patroni, and another server's log is its provider's"
+		cause = "its last backup was not of the fleet's Patroni, and another server's WAL is its provider's"
 	}
-	return model.ErrState.Because("%s has no log that could restore a moment, because %s", source.Name, cause).
+	return model.ErrState.Because("%s has no WAL that could restore a moment, because %s", source.Name, cause).
 		Hinted("%s", advice)
 }
 

@@ -33,7 +33,7 @@ func (p Place) judgeLog(j *Judgement) {
 		}
 		stamp := func(t time.Time) string { return t.UTC().Format(time.DateTime + " UTC") }
 		problem.About, problem.Detail = "log", "the continuous backup is "+p.LogStatus(p.Environment).Summary(stamp)
-		problem.Fix = "fix the cause; the log then catches up by itself"
+		problem.Fix = "fix the cause; it then catches up by itself"
 	case report.SlotProblem != "":
 		problem.About, problem.Detail = "slot", "the server may retain WAL that the bucket has: "+report.SlotProblem
 		problem.Fix = "fix the cause; the host tries again every two seconds"
@@ -42,7 +42,8 @@ func (p Place) judgeLog(j *Judgement) {
 			" for more than ten minutes"
 		problem.Fix = "keep such a file outside of the volumes, or write backup: {continuous: false} in service.yaml"
 	case report.Current && report.BaseProblem != "":
-		problem.About, problem.Detail = "base", "the log has no new base, so its replay grows: "+report.BaseProblem
+		problem.About, problem.Detail = "base",
+			"there is no new base backup, so the replay of a moment grows: "+report.BaseProblem
 		problem.Fix = "fix the cause, and try again: forgeyard env tasks " + p.Name + " --run " + model.BackupBaseTask
 	default:
 		return

@@ -69,7 +69,7 @@ func (b *Backups) runBase(
 	ctx context.Context, repo restic.Repository, job tasks.BackupJob,
 ) (*wire.BackupResult, error) {
 	if !b.wal.Keeps(job.Repository.Backup) {
-		return nil, errors.New("a base needs a running server whose log is stored")
+		return nil, errors.New("a base backup needs a running server whose WAL is stored")
 	}
 	spans, err := b.takeBase(ctx, repo, job)
 	result := &wire.BackupResult{Repository: job.Repository.Repository}
@@ -107,9 +107,9 @@ func (b *Backups) takeBase(ctx context.Context, repo restic.Repository, job task
 	if err != nil {
 		return nil, err
 	}
-	_, _ = fmt.Fprintf(job.Log, "== the log has a new base, %s\n", units.Bytes(taken.Snapshot.Base.Bytes))
+	_, _ = fmt.Fprintf(job.Log, "== a new base backup is stored, %s\n", units.Bytes(taken.Snapshot.Base.Bytes))
 	if taken.Unexpired != nil {
-		workspace.Warn(job.Log, "the log of more than seven days ago was not deleted: %v", taken.Unexpired)
+		workspace.Warn(job.Log, "the changes of more than seven days ago were not deleted: %v", taken.Unexpired)
 	}
 	b.repositories.Remember(job.Repository, taken.Listing)
 	found, err := b.wal.shipper.Survey(ctx, taken.Listing, store, taken.Snapshot.Origin)
@@ -132,7 +132,7 @@ func (b *Backups) copyServer(
 	collation, err := shipment.Server().Collation(ctx)
 	if err != nil {
 		workspace.Warn(job.Log,
-			"the server's collation is unknown, so another image restores this base through a dump: %v", err)
+			"the server's collation is unknown, so another image restores this base backup through a dump: %v", err)
 	}
 	needs, err := shipment.Server().Needs(ctx)
 	if err == nil {
@@ -215,7 +215,7 @@ func (b *Backups) markPoint(ctx context.Context, job tasks.BackupJob) (*wire.Bac
 			return nil, err
 		}
 		if len(tables) > 0 {
-			return nil, fmt.Errorf("the log lacks the rows of the unlogged table %s", tables[0])
+			return nil, fmt.Errorf("the WAL lacks the rows of the unlogged table %s", tables[0])
 		}
 		b.wal.LearnRelations(ctx) // The migration may drop a new table.
 	}
@@ -245,7 +245,7 @@ func (b *Backups) surveyLeftLog(
 		found, err = pglog.Survey(ctx, listing, store, settings.Origin)
 	}
 	if err != nil {
-		workspace.Warn(job.Log, "the status may show too early an end of the former server's log: %v", err)
+		workspace.Warn(job.Log, "the status may show too early an end of the former server's WAL: %v", err)
 		return nil
 	}
 	return &wire.LogResult{Spans: newestSpans(found)}
@@ -266,6 +266,6 @@ func (b *Backups) expireOwnLog(ctx context.Context, repo restic.Repository, job 
 		err = pglog.Expire(ctx, repo, store, &listing, settings.Origin)
 	}
 	if err != nil {
-		workspace.Warn(job.Log, "the log of more than seven days ago was not deleted: %v", err)
+		workspace.Warn(job.Log, "the changes of more than seven days ago were not deleted: %v", err)
 	}
 }

@@ -72,7 +72,7 @@ func ReadFacts(download string, base restic.Snapshot) (facts BaseFacts, err erro
 	defer root.Close()
 	text, err := root.ReadFile(path.Join(folder.BaseName, BaseFile))
 	if err != nil || json.Unmarshal(text, &facts) != nil || !facts.IsValid() && !facts.IsJournal {
-		return facts, pglog.Unreplayable{Cause: fmt.Errorf("the base %s lacks its key", base.ShortID())}
+		return facts, pglog.Unreplayable{Cause: fmt.Errorf("the base backup %s lacks its key", base.ShortID())}
 	}
 	return facts, nil
 }

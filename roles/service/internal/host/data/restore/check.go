@@ -77,7 +77,7 @@ func (r *Restores) checkChoice(ctx context.Context, repo restic.Repository, c Ch
 func (c Choice) explain(failure error) error {
 	for _, other := range c.Fallbacks {
 		if c.IsMoment() && other.Point.Kind != restorepoint.WAL {
-			return fmt.Errorf("%w; to do without the log, name the snapshot %s", failure, other)
+			return fmt.Errorf("%w; to do without the continuous backup, name the snapshot %s", failure, other)
 		}
 	}
 	return failure

@@ -138,7 +138,7 @@ func (d drill) prepare(ctx context.Context) error {
 func (d drill) replay(ctx context.Context) (err error) {
 	shipment, err := d.restores.wal.Running()
 	if err != nil { // That has an alarm of its own if it lasts.
-		workspace.Warn(d.job.Log, "the log was not replayed: %v", err)
+		workspace.Warn(d.job.Log, "the WAL was not replayed: %v", err)
 		return nil
 	}
 	marking, cancel := context.WithTimeout(ctx, pglog.CatchUpLimit)
@@ -149,10 +149,10 @@ func (d drill) replay(ctx context.Context) (err error) {
 		target, err = backup.Mark(marking, shipment, "")
 	}
 	if shipment.HasStopped() {
-		return tasks.Skipped("the server has stopped before its log was replayed")
+		return tasks.Skipped("the server has stopped before its WAL was replayed")
 	}
 	if err != nil {
-		return fmt.Errorf("the log does not reach the present: %w", err)
+		return fmt.Errorf("the continuous backup does not reach the present: %w", err)
 	}
 	target.Time = time.Now()
 	var catalogue *repository.Catalogue
@@ -175,13 +175,13 @@ func (d drill) replay(ctx context.Context) (err error) {
 			m, err = catalogue.Choose(ctx, repo)
 		}
 		if err != nil {
-			return fmt.Errorf("the log does not reach the present: %w", err)
+			return fmt.Errorf("the continuous backup does not reach the present: %w", err)
 		}
 		if err := d.Lack(scratch.Needs(m.Snapshot, rev.Service, 0)); err != nil {
 			return err
 		}
 		if replayed.choice.Choice = m; m.Point.IsJournal {
-			d.Note("replaying the journal onto the base %s", m.Stored.ShortID())
+			d.Note("replaying the journal onto the base backup %s", m.Stored.ShortID())
 			_, err = d.restores.layJournal(ctx, repo, rev, d.Folder.Restoring(drillDownload), &replayed)
 			return err
 		}

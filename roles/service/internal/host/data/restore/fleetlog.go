@@ -116,8 +116,8 @@ func (s restoreStep) downloadEnd(
 	case scratch.FailureOfReplay(err) == wire.Unreachable:
 		return scratch.Laid{Warning: restorepoint.Source{Point: dump, Loss: err}.Warning()}, nil
 	}
-	return scratch.Laid{}, fmt.Errorf("the end of the log cannot be restored: %w; "+
-		"to do without the log, name the snapshot %s", err, newest.Summary())
+	return scratch.Laid{}, fmt.Errorf("the end of the WAL cannot be restored: %w; "+
+		"to do without the continuous backup, name the snapshot %s", err, newest.Summary())
 }
 
 // replayOfFleet restores the present from the fleet's log, if that has the database of a snapshot.
@@ -130,9 +130,9 @@ func (d drill) replayOfFleet(ctx context.Context, newest model.Snapshot) error {
 	case scratch.FailureOfReplay(err) == wire.NotLogged:
 		return nil
 	case errors.Is(err, uplink.ErrLost):
-		return tasks.Skipped("the daemon that replayed the log has gone")
+		return tasks.Skipped("the daemon that replayed the WAL has gone")
 	case err != nil:
-		return fmt.Errorf("the log does not reach the present: %w", err)
+		return fmt.Errorf("the continuous backup does not reach the present: %w", err)
 	}
 	err = d.WhileServing(ctx, func(ctx context.Context) error { return d.loadAndCheck(ctx, files.Snapshot) })
 	d.proof.Replayed = err == nil

@@ -110,7 +110,8 @@ func (r *Restores) checkStartedOnReplay(ctx context.Context, rev model.Revision,
 	// A server that refuses our login has the original's rules, so it runs on its files.
 	system, err := server.InTemplate().AwaitSystem(ctx)
 	if err == nil && system != p.replayed.System {
-		return errors.New("the server has not started on the restored files; its PGDATA must be that of the base")
+		return errors.New("the server has not started on the restored files; " +
+			"its PGDATA must be that of the base backup")
 	}
 	return nil
 }

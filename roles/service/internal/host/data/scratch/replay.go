@@ -68,8 +68,8 @@ func (s Server) Lay(ctx context.Context, repo restic.Repository, m Moment) (resu
 	result, err = s.replay(ctx, m, facts)
 	if errors.Is(err, errOtherVersion) {
 		if facts.Image == "" || !s.Rev.Pull {
-			return result, pglog.Unreplayable{Cause: fmt.Errorf("version %s cannot read the base, which version %s "+
-				"has written; add --version %[2]s", s.Rev.Version, m.Snapshot.Version)}
+			return result, pglog.Unreplayable{Cause: fmt.Errorf("version %s cannot read the base backup, "+
+				"which version %s has written; add --version %[2]s", s.Rev.Version, m.Snapshot.Version)}
 		}
 		s.Rev, s.NeedsDump = facts.RevisionLike(s.Rev), true
 		result, err = s.replay(ctx, m, facts)
@@ -97,7 +97,7 @@ func (s Server) downloadBase(
 	ctx context.Context, repo restic.Repository, m repository.Choice,
 ) (facts repository.BaseFacts, err error) {
 	download := s.Folder.Restoring(baseDownload)
-	s.Note("downloading the base %s", m.Stored.ShortID())
+	s.Note("downloading the base backup %s", m.Stored.ShortID())
 	err = staging.WriteSynced(string(s.Folder), func() error {
 		return s.repositories.Download(ctx, repo, m.Stored.ID, download)
 	})
@@ -119,7 +119,7 @@ func (s Server) replay(ctx context.Context, m Moment, facts repository.BaseFacts
 	if err != nil {
 		return result, err
 	}
-	s.Note("replaying the log up to %s", m.Snapshot.ID)
+	s.Note("replaying the WAL up to %s", m.Snapshot.ID)
 	replayer := pglog.Replayer{
 		History: facts.History, Directory: facts.Directory, Needs: facts.Needs, Server: server, Run: s.runReplayer,
 	}
@@ -138,7 +138,7 @@ func (s Server) replay(ctx context.Context, m Moment, facts repository.BaseFacts
 		}
 		result.Warning = strings.Join(append(replay.Warnings(""), warnings...), "\n")
 		if result.Snapshot.Dump = !s.canUseFiles(ctx, server, facts, m.Snapshot.Version); result.Snapshot.Dump {
-			s.Note("dumping, because the target cannot use the base's files")
+			s.Note("dumping, because the target cannot use the base backup's files")
 			_, err = s.Ask(ctx, s.Rev, dumps.Dump(s.Rev.Service), nil, workspace.LoadLimit)
 			return err
 		}

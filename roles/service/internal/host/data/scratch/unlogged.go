@@ -34,7 +34,7 @@ func (u *UnloggedRows) fill(
 	if err != nil || len(tables) == 0 {
 		return nil, err
 	}
-	const lack = "the log lacks the rows of unlogged tables, so these "
+	const lack = "the WAL lacks the rows of unlogged tables, so these "
 	if u == nil {
 		return []string{lack + "are empty: " + pglog.Some(tables)}, nil
 	}
