@@ -158,10 +158,11 @@ func askPreviews(w *world) {
 	assert.ErrorContains(w.t, err, "has a template")
 	_, err = w.api.DeletePreview(w.ctx, "shop/pr-1", service.PreviewDeletion{})
 	assert.ErrorContains(w.t, err, "has a template")
-	w.ok(w.api.StagingCopy(w.ctx, "shop/trial"))
-	w.ok(w.api.DeleteCopy(w.ctx, "shop/trial", service.CopyDeletion{Copies: []string{"shop/trial"}}))
-	_, err = w.api.Refill(w.ctx, "shop/trial", service.RefillRequest{
-		Copies: []service.RefilledCopy{{Name: "shop/trial"}},
+	const name = "shop/production" // It does not exist yet.
+	w.ok(w.api.StagingCopy(w.ctx, name))
+	w.ok(w.api.DeleteCopy(w.ctx, name, service.CopyDeletion{Copies: []string{name}}))
+	_, err = w.api.Refill(w.ctx, name, service.RefillRequest{
+		Copies: []service.RefilledCopy{{Name: name}},
 	})
 	assert.ErrorContains(w.t, err, "no environment")
 }
