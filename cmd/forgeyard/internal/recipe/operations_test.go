@@ -141,6 +141,8 @@ func TestRefillRefusals(t *testing.T) {
 		{errFiles, "MAIL_KEY", "", func(f *refillFacts) { f.given = nil }},
 		{errFiles, "db-staging.password", "", func(f *refillFacts) { delete(f.passwords, "db/staging") }},
 		{errMisfit, "other.example.org", "", func(f *refillFacts) { f.OriginalDomain = "other.example.org" }},
+		{errMisfit, "--with-redis", "", func(f *refillFacts) { f.WithRedis = true }},
+		{errMisfit, "backed up", "", editFleet("db/production", func(e *model.Environment) { e.Data.Backup = nil })},
 		{errMisfit, "redis/production", "rm staging/redis-*; sed -i /redis/d staging/shop-staging.yaml", nil},
 		{errMisfit, "db/production", "", func(f *refillFacts) { delete(f.fleet, "db/production") }},
 		{errMisfit, "db/staging", "", editFleet("db/staging", func(*model.Environment) {})},

@@ -228,8 +228,15 @@ func (p refillPlan) planCopy(file EnvironmentFile) (copyPlan, error) {
 		return c, errFiles.Because("nothing was changed, because %s gets secrets that %s lacks: %s", c.CopyOf, c.Name, strings.Join(missing, " ")).
 			Hinted("%s", hint)
 	}
-	if c.kind != redisKind || p.WithRedis {
-		c.snapshot = lastBackup(c.original)
+	// The daemon refuses these too, but only after the settings and the secrets have been stored.
+	if c.original.Settings.Backup != nil && (c.kind != redisKind || p.WithRedis) {
+		if c.snapshot = lastBackup(c.original); c.snapshot == nil {
+			return c, errMisfit.Because("this fleet has not backed up %s yet; nothing was changed", c.CopyOf).
+				Hinted("take a backup:\n  forgeyard env backup %s", c.CopyOf)
+		}
+	} else if c.kind == redisKind && p.WithRedis {
+		return c, errMisfit.Because("%s has no backup that --with-redis could copy; nothing was changed", c.CopyOf).
+			Hinted("leave the flag out")
 	}
 	return c, nil
 }
@@ -242,9 +249,9 @@ func (p refillPlan) show(say envops.Note) {
 			say("%s: replacing its data by the snapshot %s of %s", c.Name, c.snapshot.Summary(), c.CopyOf)
 		case c.snapshot != nil:
 			say("%s: filling it from the snapshot %s of %s", c.Name, c.snapshot.Summary(), c.CopyOf)
-		case c.kind == redisKind && !p.WithRedis:
+		case c.kind == redisKind:
 			say("%s: emptying it, so that no waiting job of %s can run there", c.Name, c.CopyOf)
-		case hasVolumes(c.original) && c.original.Settings.Backup == nil && c.kind != redisKind:
+		case hasVolumes(c.original):
 			say("%s: keeping its own files, because %s has no backup", c.Name, c.CopyOf)
 		}
 	}
